@@ -10,7 +10,7 @@ from __future__ import annotations
 import io
 import json
 import zipfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -46,8 +46,8 @@ def pack(records: Iterable[Record], path: Path) -> Path:
     return atomically(path, write)
 
 
-def read(path: Path) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
-    """Yield the settings and summary of every run in such a file, with its history.
+def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
+    """Yield the settings and summary of every run in such a file, or of those in `only`, with its history.
 
     Raises `DataError` if the file cannot be read.
     """
@@ -59,9 +59,11 @@ def read(path: Path) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
             table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
     except Exception as error:  # a damaged file can raise anything
         raise DataError(f"{path}: cannot be read ({named(error)})") from None
-    histories = dict(list(table.groupby("run", observed=True)))
+    rows, histories = table.groupby("run", observed=True).indices, table.drop(columns="run").astype(HISTORY)
     for line in lines:
-        yield line, histories[line["summary"]["run_id"]].drop(columns="run").astype(HISTORY)
+        name = line["summary"]["run_id"]
+        if only is None or name in only:
+            yield line, histories.take(rows[name])
 
 
 def records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Record]:
@@ -69,9 +71,9 @@ def records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Re
 
     Nothing is written: a record's folder is the one that it would have in `results`.
     """
-    for line, history in read(path) if wanted and path.is_file() else ():
-        if (run := wanted.get(line["summary"]["run_id"])) is not None:
-            yield Record(record.folder_of(results, run), run, history, line["summary"])
+    for line, history in read(path, wanted) if wanted and path.is_file() else ():
+        run = wanted[line["summary"]["run_id"]]
+        yield Record(record.folder_of(results, run), run, history, line["summary"])
 
 
 def take_up(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
@@ -80,9 +82,8 @@ def take_up(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
     if not missing or not path.is_file():
         return []
     made = []
-    for line, history in read(path):
+    for line, history in read(path, missing):
         summary = {key: value for key, value in line["summary"].items() if key not in ("files", "digest")}
-        if summary["run_id"] in missing:
-            record.write(missing[summary["run_id"]], config.run_from(line["settings"]), history, summary)
-            made.append(summary["run_id"])
+        record.write(missing[summary["run_id"]], config.run_from(line["settings"]), history, summary)
+        made.append(summary["run_id"])
     return made

@@ -15,6 +15,7 @@ from typing import Any
 
 import pandas as pd
 from matplotlib import figure
+from matplotlib.transforms import Bbox
 from PIL import Image, PngImagePlugin
 
 from unlocked.atomic import atomically as atomically
@@ -23,6 +24,7 @@ from unlocked.items.context import Context
 from unlocked.items.table import Table
 
 DOTS = 200  # dots per inch in PNG files
+MARGIN = 0.1  # inches around a figure
 SCREEN = 120  # CSS pixels per inch of a figure
 METADATA: dict[str, tuple[str, dict[str, None]]] = {  # by format: the field for a description, and dates to leave out
     "pdf": ("Subject", {"CreationDate": None}), "png": ("Description", {}), "svg": ("Description", {"Date": None}),
@@ -96,17 +98,31 @@ def pictures(item: Figure, stem: Path, context: Context) -> dict[str, Any]:
     The files' metadata contain scale, data, seeds and commit.
     """
     style.finish(item.canvas)
+    box = lay_out(item.canvas)
     for kind, (place, dates) in METADATA.items():
         metadata = {"Title": context.title, place: context.footer, **dates}
-        atomically(stem.with_suffix(f".{kind}"), partial(draw_picture, item.canvas, kind, metadata))
+        atomically(stem.with_suffix(f".{kind}"), partial(draw_picture, item.canvas, kind, metadata, box=box))
     with Image.open(stem.with_suffix(".png")) as image:
         width, height = (round(dots * SCREEN / DOTS) for dots in image.size)
     return {"kind": "figure", "picture": {"width": width, "height": height}}
 
 
-def draw_picture(canvas: Canvas, kind: str, metadata: Mapping[str, str | None], path: Path) -> None:
+def lay_out(canvas: Canvas) -> Bbox:
+    """Fix the places of a figure's parts, and return the box around them in inches.
+
+    Otherwise matplotlib would compute both again for every format, which takes longer than drawing.
+    """
+    canvas.set_dpi(DOTS)
+    canvas.draw_without_rendering()
+    canvas.set_layout_engine(None)
+    return canvas.get_tightbbox().padded(MARGIN)
+
+
+def draw_picture(
+    canvas: Canvas, kind: str, metadata: Mapping[str, str | None], path: Path, box: Bbox | str = "tight"
+) -> None:
     """Write a figure to one file. PNG files get 256 colours, which looks the same and takes a third of the space."""
-    canvas.savefig(path, format=kind, metadata=metadata, bbox_inches="tight", dpi=DOTS)
+    canvas.savefig(path, format=kind, metadata=metadata, bbox_inches=box, dpi=DOTS)
     if kind == "png":
         with_a_palette(path)
 
