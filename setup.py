@@ -9,7 +9,7 @@ from setuptools.command.build_py import build_py
 CARRIED = (
     "Snakefile", "README.md", "environment.yml", "requirements.lock", "benchmarks/*.py", "configs/**/*", "docs/*",
     "paper_figures/SHA256SUMS", "paper_figures/reduced/**/*", "paper_figures/photographs/**/*", "profiles/**/*",
-    "workflow/**/*",
+    "paper_figures/retrained/*", "workflow/**/*",
 )  # fmt: skip
 
 

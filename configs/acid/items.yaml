@@ -3,9 +3,10 @@
 # `label` is the paper's own number, `label_checked` says whether it was seen in a source. A scale can leave out parts
 # of a grid, and says so in `note`.
 # `panels` lists the metrics of these runs that the W&B report plots (`cosine/0`: of block 0), by kind: over_epochs,
-# over_time (simulated; over_log_time: its logarithm), final (the last value).
+# over_time (simulated; over_log_time: its logarithm), final (the last value). `view` lists those of a saved view.
 figure_1:
   kind: figure
+  view: [consensus_distance, train_loss, test_accuracy, test_loss, learning_rate]
   label: Figure 1
   title: A²CiD² compared with doubling the communication rate
   caption: >
@@ -537,7 +538,7 @@ stability:
     the average of the workers, on images from the whole set, and the largest among eight workers, each on images of its
     own.
   build: unlocked.papers.acid.theory.stability
-  panels: { over_time: [sharpness, worker_sharpness] }
+  panels: { over_time: [sharpness, learning_rate] }
   needs:
     - grid:
         study: sharpness

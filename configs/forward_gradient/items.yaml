@@ -227,6 +227,7 @@ alignment_same_weights:
         auxiliary: "${scale.forward_gradient.auxiliary}"
 learning_curves:
   kind: figure
+  view: [test_accuracy, train_loss, test_loss, cosine/0, cosine/6]
   title: learning curves
   caption: >
     Loss and accuracy on training batches (mean since the previous evaluation) and on the test set, for every guess with

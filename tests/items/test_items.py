@@ -28,6 +28,8 @@ from unlocked.items.measures import consensus, over_training
 from unlocked.items.table import Table
 from unlocked.papers.acid.methods import GRAPH_ROWS
 from unlocked.papers.forward_gradient import estimator_error
+from unlocked.report import wandb
+from unlocked.report.sources import Sources
 
 ACID = {
     "workers": [4], "largest": 4, "rates": [1.0, 2.0], "straggler_workers": 4, "horizon": 30, "engine_epochs": 1,
@@ -184,6 +186,13 @@ def test_tables_can_be_read_alone(small: Plan, built: dict[str, Files], name: st
 def test_figures_are_reproducible(small: Plan, results: Path, built: dict[str, Files], tmp_path: Path) -> None:
     for path in build(small.item("acid_figure_1"), small, results, tmp_path):
         assert path.read_bytes() == built["acid_figure_1"][path.suffix[1:]].read_bytes(), path.suffix
+
+
+def test_runs_log_what_wandb_plots(small: Plan, results: Path, tmp_path: Path) -> None:
+    sources = Sources(small, results, tmp_path)
+    for item in small.items.values():
+        plotted = set(item.config.view).union(*item.config.panels.values())
+        assert plotted <= wandb.logged(wandb.runs_of(item, sources)), item.name
 
 
 def test_a_missing_record_is_one_line(small: Plan, tmp_path: Path) -> None:

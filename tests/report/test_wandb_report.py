@@ -171,8 +171,8 @@ def test_a_metric_that_no_run_logs(sources: Sources) -> None:
     """An error names the item, but only if all its runs are recorded, because a missing run could log the metric."""
     with pytest.raises(SettingError, match=r"figure_1\.panels.*no run of the item logs"):
         with_panels(sources, {"over_epochs": ["nothing"]})
-    (panel,) = with_panels(sources, {"over_epochs": ["nothing"]}, "another")
-    assert panel.title == "nothing"
+    (panel,) = with_panels(sources, {"over_epochs": ["nothing", "train_loss"]}, "another")
+    assert (panel.title, panel.layout.x) == ("train loss", 0)  # the other one would be empty
 
 
 @pytest.mark.parametrize("paper", PAPERS)
@@ -256,7 +256,8 @@ def test_upload(
         assert {"acid/figure_1.pdf", "runs.zip"} <= set(used["results"]["files"])
         kinds = [(own["type"], own["displayName"]) for own in server.saved.values()]
         titles = [("runs", f"{paper.short}, reproduced at the quick scale") for paper in PAPERS.values()]
-        assert sorted(kinds) == sorted([("project-view", "Runs, quick scale"), *titles])
+        shown = ("Runs, quick scale", "A²CiD², quick scale: A²CiD² compared with doubling the communication rate")
+        assert sorted(kinds) == sorted([*(("project-view", name) for name in shown), *titles])
         monkeypatch.setattr(summary, "send", lambda *_: None)
         assert wandb.upload(few) == addresses
         assert "uploading to team/unlocked: 0 offline runs" in capsys.readouterr().out

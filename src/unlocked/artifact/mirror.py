@@ -14,6 +14,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.error
 import urllib.request
@@ -38,6 +39,11 @@ OVER = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": T
 TAGGED = ("method", "target", "guess")  # settings that become tags
 MODES = {"": Runtime.wandb, "run": "online", "shared": "online", "dryrun": "offline"}  # for other values of WANDB_MODE
 TRUE = ("true", "1", "yes", "on")
+RETRAINED, NO_HISTORY = "history:retrained", "history:none"  # tags of runs that were shipped without their histories
+NOTES = {
+    RETRAINED: "Trained again for its curves, on another processor. Tables and verdicts use the first training.",
+    NO_HISTORY: "Only settings and final values are known, from runs.csv.",
+}
 
 
 class Mirror:
@@ -165,27 +171,27 @@ def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, continu
     )
 
 
-def replay(one: Record, items: Iterable[str]) -> Path:
+def replay(one: Record, items: Iterable[str], mark: str = "") -> Path:
     """Create the offline W&B run of a finished run from its record, and return its folder.
 
-    The W&B id is derived from the recorded results, so repeated calls create the same W&B run.
+    The W&B id is derived from the recorded results, so repeated calls create the same W&B run. It is written in a
+    temporary folder, so that a killed process leaves no incomplete run. `mark` is an additional tag, a key of `NOTES`.
     """
     run, summary = one.run, {key: value for key, value in one.summary.items() if key not in ("files", "digest")}
     known = hashlib.sha256(json.dumps(summary, sort_keys=True).encode()).hexdigest()
-    working(one.folder).mkdir(parents=True, exist_ok=True)
-    opened = open_run(
-        run,
-        tags_of(run, items, summary["provenance"]["commit"]),
-        OVER,
-        id=f"{run.id}-{known[:8]}",
-        dir=working(one.folder),
-        mode="offline",
-    )
-    for step, values in by_step(one.history.to_dict("records")).items():
-        opened.log(values, step=step)
-    opened.summary.update({"status": summary["status"], **summary["metrics"]})
-    opened.finish()
-    return keep(one.folder) / Path(opened.settings.sync_dir).name
+    tags = tags_of(run, items, summary["provenance"]["commit"]) + [mark] * bool(mark)
+    (place := working(one.folder) / "wandb").mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=".", dir=one.folder.parent) as draft:
+        opened = open_run(run, tags, OVER, id=f"{run.id}-{known[:8]}", notes=NOTES.get(mark), dir=draft, mode="offline")
+        for step, values in by_step(one.history.to_dict("records")).items():
+            opened.log(values, step=step)
+        opened.summary.update({"status": summary["status"], **summary["metrics"]})
+        opened.finish()
+        made = Path(opened.settings.sync_dir)
+        shutil.rmtree(place / made.name, ignore_errors=True)  # the same run, made in the same second
+        for path in made.parent.iterdir():
+            path.replace(place / path.name)
+    return keep(one.folder) / made.name
 
 
 def id_of(run: Run, folder: Path, continued: bool) -> str:

@@ -70,6 +70,7 @@ class ItemConfig(Settings):
     pilot: tuple[str, ...] = setting(
         (), "cells of the learning-rate sweep, e.g. mlp*; if the scale has them, their runs replace `needs`"
     )
+    view: tuple[str, ...] = setting((), "metrics in a saved W&B view of its runs")
 
     def check(self) -> None:
         self.refuse_unless(fingerprint.exists(self.build), "build", "must be the dotted path of a function")

@@ -21,7 +21,7 @@ from unlocked.report.sources import Sources
 from unlocked.units import plural
 
 WANDB = [sys.executable, "-m", "wandb"]
-PART = 200  # number of runs in one call of `wandb sync`
+PART = 200  # number of runs in one call of `wandb sync`, and between two lines of progress
 AT_ONCE = 8  # runs created in parallel, since most of the time is spent waiting for W&B's own process
 
 
@@ -32,14 +32,29 @@ def folders(one: Record) -> list[Path]:
     return sorted(found, key=lambda folder: folder.name.removeprefix("offline-"))
 
 
-def make(sources: Sources) -> dict[str, Path]:
-    """Return the latest W&B run of every finished run, and create an offline one where there is none."""
-    known = sources.finished
+def make(sources: Sources, only_curves: bool = False) -> dict[str, Path]:
+    """Return the latest W&B run of every run with results, and create an offline one where there is none.
+
+    `only_curves` leaves out runs of which only the final values are known.
+    """
+    known = [one for one in sources.mirrored.values() if not (only_curves and one.history.empty)]
     if missing := [one for one in known if not folders(one)]:
         say(f"creating {plural(len(missing), 'offline W&B run')} from the records")
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        list(pool.map(lambda one: mirror.replay(one, sources.plan.items_of(one.folder.name)), missing))
+        for done, _ in enumerate(pool.map(lambda one: replay(one, sources), missing), start=1):
+            if done % PART == 0:
+                say(f"{done} of {len(missing)} created")
     return {one.folder.name: folders(one)[-1] for one in known}
+
+
+def mark(one: Record, sources: Sources) -> str:
+    """Return the tag of a run that was shipped without its history, and an empty string for other runs."""
+    return mirror.RETRAINED if one.run_id in sources.retrained else mirror.NO_HISTORY if one.history.empty else ""
+
+
+def replay(one: Record, sources: Sources) -> Path:
+    """Create the offline W&B run of one of the scale's runs, and return its folder."""
+    return mirror.replay(one, sources.plan.items_of(one.run_id), mark(one, sources))
 
 
 def browse(sources: Sources) -> Path:
@@ -48,7 +63,7 @@ def browse(sources: Sources) -> Path:
     The links are `<results>/<scale>/browse/run-<time>-<name>`. Raises `DataError` if there are no runs with histories.
     """
     folder = sources.results / sources.plan.scale.name / "browse"
-    if not (last := make(sources)):
+    if not (last := make(sources, only_curves=True)):
         raise DataError(f"{folder.parent}: there are no runs with their histories; train some, or build an item")
     folder.mkdir(exist_ok=True)
     for link in folder.glob("run-*"):
@@ -73,13 +88,13 @@ def upload(sources: Sources, to: dict[str, str]) -> None:
 
     If W&B cannot read a run to its end, the run is created again from its record, and then uploaded.
     """
-    own, damaged = waiting(sources.finished), []
+    own, damaged = waiting(sources.mirrored.values()), []
     for first in range(0, len(own), PART):
         damaged += sync(list(own)[first : first + PART], to)
         print(f"{min(first + PART, len(own))} of {plural(len(own), 'run')} uploaded", flush=True)
     for folder in damaged:
         say(f"{folder} is damaged; it is created again from the record")
-    anew = [mirror.replay(own[folder], sources.plan.items_of(own[folder].folder.name)) for folder in damaged]
+    anew = [replay(own[folder], sources) for folder in damaged]
     if left := sync(anew, to):
         raise DataError(f"{left[0]}: W&B rejected it; run the command again, finished uploads are kept")
     for folder in damaged:

@@ -24,11 +24,10 @@ from unlocked.errors import DataError
 from unlocked.items.output import atomically
 from unlocked.papers.run import Run
 from unlocked.report.inference import FEWEST
-from unlocked.report.sources import COLUMNS, RENAMED, Sources, read_runs
+from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 from unlocked.units import plural
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
-METRICS = ["test_accuracy", "train_loss", "consensus_distance"]  # final values to compare; the digest covers all
 MEASURED_TIME = ("seconds", "bytes")  # prefixes of metrics that measure the machine
 MACHINE = ["processor", "generation", "threads", "python", "torch"]  # determine how results are rounded
 ERROR = 0.05  # probability that a comparison reports a difference although there is none

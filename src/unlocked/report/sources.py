@@ -11,7 +11,7 @@ import io
 import json
 import shlex
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -26,6 +26,7 @@ from unlocked.errors import DataError, named
 from unlocked.items.context import facts
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
+from unlocked.papers.run import Run
 from unlocked.settings import flatten
 from unlocked.vision.data import DATASETS
 
@@ -43,6 +44,7 @@ NUMBERS = (
     "seed", "test_accuracy", "train_loss", "consensus_distance", "gradients", "communications", "seconds", "memory_mb",
     "threads", "format",
 )  # fmt: skip
+METRICS = ["test_accuracy", "train_loss", "consensus_distance"]  # the final values in a table of runs
 LATER = ("group", "data_copies", "generation", "format")  # columns that older tables lack
 RENAMED = {
     "gradients": "counts.gradients", "communications": "counts.communications", "seconds": "wall_seconds",
@@ -85,6 +87,13 @@ def kept(path: Path) -> pd.DataFrame:
         origin=origin(path),
         **{"runtime.device": "cpu", "data.name": names},
     )
+
+
+def summary_of(name: str, row: dict[str, Any]) -> dict[str, Any]:
+    """Return the parts of a record's summary that a row of the table of runs has."""
+    metrics = {key: row[key] for key in METRICS if pd.notna(row[key])}
+    commit = row["commit"] if pd.notna(row["commit"]) else None
+    return {"run_id": name, "status": row["status"], "metrics": metrics, "provenance": {"commit": commit}}
 
 
 @dataclass(frozen=True)
@@ -163,9 +172,37 @@ class Sources:
     @cached_property
     def finished(self) -> list[record.Record]:
         """The plan's finished runs with their histories, from records here or else from shipped ones."""
-        here = {one.run_id for one in self.records}
-        missing = {name: run for name, run in self.plan.runs.items() if name not in here}
-        return [*self.records, *shipped.records(self.shipped_runs, self.results, missing)]
+        return [*self.records, *shipped.records(self.shipped_runs, self.results, self.planned_but(self.records))]
+
+    @cached_property
+    def retrained(self) -> dict[str, record.Record]:
+        """Second trainings of runs that were shipped without their histories, by id.
+
+        Another processor rounded them differently, so they supply curves but count in no table, figure or verdict.
+        Their folders are not those of records, so that their W&B runs never pass for those of a later training.
+        """
+        scale = self.plan.scale.name
+        found = shipped.records(self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished))
+        return {one.run_id: replace(one, folder=self.results / scale / "retrained" / one.run_id) for one in found}
+
+    @cached_property
+    def mirrored(self) -> dict[str, record.Record]:
+        """All runs that W&B shows, by id: finished ones, retrained ones, and the rest of the table of runs.
+
+        The last have an empty history, and a summary with only status, final values and commit.
+        """
+        known = {one.run_id: one for one in self.finished} | self.retrained
+        rest, folder = self.planned_but(known.values()), self.results / self.plan.scale.name / "final_values"
+        empty = pd.DataFrame(columns=list(record.HISTORY))
+        rows = self.shipped_table.filter(rest, axis="index").to_dict("index")
+        return known | {
+            name: record.Record(folder / name, rest[name], empty, summary_of(name, row)) for name, row in rows.items()
+        }
+
+    def planned_but(self, records: Iterable[record.Record]) -> dict[str, Run]:
+        """Return the planned runs other than those of `records`, by id."""
+        known = {one.run_id for one in records}
+        return {name: run for name, run in self.plan.runs.items() if name not in known}
 
     @property
     def verdicts(self) -> Path:

@@ -1,4 +1,4 @@
-"""Defines what W&B shows of a scale: a report per paper, and a saved view of the runs as the project's first page.
+"""Defines what W&B shows of a scale: a report per paper, and saved views of the runs as the project's first pages.
 
 The reports use the same figures, captions, tables and verdicts as the HTML report. Their definitions need no server or
 account and are written as JSON; uploading them, with the runs that they show, is a separate step that needs a key. W&B
@@ -8,6 +8,7 @@ is imported inside functions, so that other commands start quickly.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
@@ -17,6 +18,7 @@ import pandas as pd
 
 from unlocked.artifact import mirror
 from unlocked.artifact.plan import CLAIMS, Item
+from unlocked.artifact.record import Record
 from unlocked.console import say
 from unlocked.errors import DataError, SettingError
 from unlocked.items.output import write_text
@@ -59,21 +61,34 @@ def grouping(item: Item, sources: Sources) -> tuple[list[str], int]:
     return list(rows), max(1, len(rows.drop_duplicates()))
 
 
+def runs_of(item: Item, sources: Sources) -> list[Record]:
+    """Return those of an item's runs that W&B shows."""
+    return [sources.mirrored[name] for name in item.runs if name in sources.mirrored]
+
+
+def logged(runs: Iterable[Record]) -> set[str]:
+    """Return the W&B names of the metrics in the histories of some runs."""
+    pairs = {pair for one in runs for pair in zip(one.history["metric"].tolist(), one.history["index"], strict=True)}
+    return {metric if index < 0 else f"{metric}/{index}" for metric, index in pairs}
+
+
 def panels(item: Item, sources: Sources, groups: int) -> list[Any]:
     """Return one panel for each metric of an item, with mean and range over seeds for every group of runs.
 
-    Raises `SettingError` for a metric that none of the item's runs has logged.
+    Panels that would be empty are left out. If all runs are complete, such a metric raises `SettingError`.
     """
-    frames = sources.frames.where(sources.frames.runs.index.isin(item.runs))
-    complete = len(frames.runs) == len(item.runs) and not frames.column("diverged").any()
-    logged = frames.history[["metric", "index"]].drop_duplicates().itertuples(index=False)
-    known = {metric if index < 0 else f"{metric}/{index}" for metric, index in logged}
-    wanted = [(kind, metric) for kind, own in item.config.panels.items() for metric in own]
-    for _, metric in wanted:
-        if complete and metric not in known:
+    runs = runs_of(item, sources)
+    over_time = logged(runs)
+    final = over_time.union(*(one.summary["metrics"] for one in runs))
+    complete = sum(not (one.diverged or one.history.empty) for one in runs) == len(item.runs)
+    drawn: list[Any] = []
+    for kind, metric in ((kind, metric) for kind, own in item.config.panels.items() for metric in own):
+        if metric in (final if kind == "final" else over_time):
+            drawn.append(panel(kind, metric, len(drawn), groups))
+        elif complete:
             where = f"configs/{item.paper}/items.yaml: {item.id}.panels"
             raise SettingError(where, metric, "is a metric that no run of the item logs")
-    return [panel(kind, metric, place, groups) for place, (kind, metric) in enumerate(wanted)]
+    return drawn
 
 
 def panel(kind: str, metric: str, place: int, groups: int) -> Any:
@@ -115,6 +130,16 @@ def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
     return reports.PanelGrid(runsets=[runs], panels=panels(item, sources, groups))
 
 
+def caveats(item: Item, sources: Sources) -> list[str]:
+    """Return sentences on why an item's panels can differ from its figure or table; none if both show the same."""
+    marks = Counter(mirrors.mark(one, sources) for one in runs_of(item, sources))
+    return [
+        f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
+        for mark, note in mirror.NOTES.items()
+        if marks[mark]
+    ]
+
+
 def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     """Return an item's section: title, picture or table, caption, curves, and the command that rebuilds it."""
     reports, shown = library(), show(item, sources)
@@ -125,8 +150,8 @@ def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     else:
         seen = pictures([item.name], sources, to)
     blocks = [reports.H2(shown["title"]), seen, reports.P(shown["caption"])]
-    followed = not {one.run_id for one in sources.finished}.isdisjoint(item.runs)
-    blocks += [curves(item, sources, to)] if item.config.panels and followed else []
+    if runs_of(item, sources) and (grid := curves(item, sources, to)).panels:
+        blocks += [grid, *map(reports.P, caveats(item, sources))]
     return [*blocks, reports.MarkdownBlock(text=f"Rebuild: `{shown['command']}`")]
 
 
@@ -164,28 +189,58 @@ def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any
     return made
 
 
-def first_screen(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
-    """Return a saved view of the scale's runs: the metrics that most figures use, with mean and range over seeds."""
+def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[str], to: dict[str, str]) -> Any:
+    """Return a saved view with the panels `drawn`, of the runs that have curves and pass `filters`.
+
+    Runs are grouped `by` these columns. W&B finds the view again by its `key`.
+    """
     import wandb_workspaces.workspaces as workspaces
 
-    scale, items = sources.plan.scale.name, sources.plan.items.values()
-    plotted = Counter(metric for item in items for own in item.config.panels.values() for metric in own)
-    drawn = [panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))]
     runs = workspaces.RunsetSettings(
-        filters=tagged(f"scale:{scale}"), groupby=[workspaces.Metric("JobType"), workspaces.Metric("Group")]
+        filters=f"{filters} and Tags() not in ['{mirror.NO_HISTORY}']", groupby=[*map(workspaces.Metric, by)]
     )
     section = workspaces.Section(name="Mean and range over seeds", panels=drawn, is_open=True, pinned=True)
     settings = workspaces.WorkspaceSettings(x_axis="epoch")
-    view = workspaces.Workspace(
-        **to, name=f"Runs, {scale} scale", sections=[section], settings=settings, runset_settings=runs
-    )
-    view._internal_name = f"nw-unlocked{scale.replace('_', '')}-v"  # by which W&B finds it again
+    view = workspaces.Workspace(**to, name=title, sections=[section], settings=settings, runset_settings=runs)
+    view._internal_name = f"nw-unlocked{key.replace('_', '')}-v"
     return view
+
+
+def first_screen(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
+    """Return a saved view of the scale's runs: the metrics that most figures use, with mean and range over seeds."""
+    scale, items = sources.plan.scale.name, sources.plan.items.values()
+    plotted = Counter(metric for item in items for own in item.config.panels.values() for metric in own)
+    drawn = [panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))]
+    return saved_view(scale, f"Runs, {scale} scale", drawn, tagged(f"scale:{scale}"), ["JobType", "Group"], to)
+
+
+def views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
+    """Yield the saved views that have curves: one for each item with the setting `view`, then that of all runs."""
+    scale = sources.plan.scale.name
+    for item in (item for paper in PAPERS for item in sources.items(paper)):
+        if metrics := [metric for metric in item.config.view if metric in logged(runs_of(item, sources))]:
+            _, groups = grouping(item, sources)
+            drawn = [panel("over_epochs", metric, place, groups) for place, metric in enumerate(metrics)]
+            own = tagged(f"item:{item.name}", f"scale:{scale}")
+            yield saved_view(
+                scale + item.name,
+                f"{PAPERS[item.paper].short}, {scale} scale: {item.config.title}",
+                drawn,
+                own,
+                ["Group"],
+                to,
+            )
+    if has_curves(sources):
+        yield first_screen(sources, to)
+
+
+def has_curves(sources: Sources) -> bool:
+    return bool(sources.finished or sources.retrained)
 
 
 def write(sources: Sources) -> list[Path]:
     """Write the definitions of the reports as JSON, in the format of W&B's server; returns the paths of the files."""
-    if not sources.finished:
+    if not has_curves(sources):
         say(f"{sources.plan.scale.name}: there are no runs with their histories, so the reports have no curves")
     paths = []
     for paper, definition in definitions(sources).items():
@@ -197,7 +252,7 @@ def write(sources: Sources) -> list[Path]:
 
 def listing(sources: Sources, to: dict[str, str]) -> str:
     """Return a text that lists what an upload would send, and where to."""
-    known, made = sources.finished, definitions(sources)
+    known, made = sources.mirrored.values(), definitions(sources)
     folders = mirrors.waiting(known)
     size = sum(path.stat().st_size for folder in folders for path in folder.rglob("*") if path.is_file())
     where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
@@ -209,7 +264,7 @@ def listing(sources: Sources, to: dict[str, str]) -> str:
 
 
 def upload(sources: Sources) -> list[str]:
-    """Upload runs, summary, view and reports; returns the addresses of view and reports, none without server or key."""
+    """Upload runs, summary, views and reports; returns the addresses of the last two, none without server or key."""
     if not mirror.ready():
         return []
     import wandb
@@ -218,12 +273,11 @@ def upload(sources: Sources) -> list[str]:
     if not (entity := to["entity"] or wandb.Api().default_entity):
         raise DataError("the key has no default entity: name one, --runtime wandb_entity=TEAM")
     to["entity"] = str(entity)
-    print(f"uploading {listing(sources, to)}", flush=True)
+    print(f"uploading {listing(sources, to).splitlines()[0]}", flush=True)
     mirrors.upload(sources, to)
     summary.send(sources, to)
     saved = [in_place(definition, to).save().url for definition in definitions(sources, to).values()]
-    view = [renewed(first_screen(sources, to)).save().url] if sources.finished else []
-    return [*view, *map(str, saved)]
+    return [*(renewed(view).save().url for view in views(sources, to)), *map(str, saved)]
 
 
 def in_place(definition: Any, to: dict[str, str]) -> Any:

@@ -1,0 +1,145 @@
+"""Tests what a W&B project contains after shipped results were uploaded: every run, and no empty panel."""
+
+import dataclasses
+import json
+import math
+import shutil
+
+import pytest
+from wandb_workspaces.reports.v2.internal import Spec
+from wandb_workspaces.workspaces.internal import WorkspaceViewspec
+
+from fakes import fake_record, fake_sources, wandb_here
+from unlocked.artifact import mirror, shipped
+from unlocked.artifact.plan import Plan
+from unlocked.report import mirrors, runs, wandb
+from unlocked.report.sources import FIGURES, Sources, read_runs
+
+
+@pytest.fixture(scope="module")
+def made(tmp_path_factory):
+    return fake_sources(tmp_path_factory.mktemp("project"))
+
+
+@pytest.fixture
+def three(made, tmp_path):
+    """Sources of three runs: one shipped with its history, one trained again with another result, one only listed."""
+    own = Sources(made.plan, tmp_path / "results", shutil.copytree(made.figures, tmp_path / "figures"))
+    runs.table(made).head(3).to_csv(own.table_of_runs, index=False)
+    shipped.pack(made.records[:1], own.shipped_runs)
+    again = [
+        dataclasses.replace(one, history=one.history.assign(value=0.75), summary=one.summary | {"metrics": {}})
+        for one in made.records
+    ]
+    shipped.pack(again[:2], own.figures / "retrained" / "quick.zip")
+    return own
+
+
+def selected(server, runset):
+    """Return the runs on the server that pass the filters of a set of runs."""
+    filters = runset["filters"]["filters"]
+    assert {(own["key"]["name"], own["op"]) for own in filters} <= {("tags", "IN"), ("tags", "NIN")}
+    return [
+        run
+        for run in server.runs.values()
+        if all((own["value"][0] in run["tags"]) == (own["op"] == "IN") for own in filters)
+    ]
+
+
+def grids(server):
+    """Yield the set of runs and the panels of every grid in the saved reports and views, after validating these."""
+    for saved in server.saved.values():
+        spec = json.loads(saved["spec"])
+        if saved["type"] == "project-view":
+            WorkspaceViewspec.model_validate(spec)
+            yield spec["section"]["runSets"][0], spec["section"]["panelBankConfig"]["sections"][0]["panels"]
+        else:
+            Spec.model_validate(spec)
+            for grid in (block["metadata"] for block in spec["blocks"] if block["type"] == "panel-grid"):
+                yield grid["runSets"][0], grid["panelBankSectionConfig"]["panels"]
+
+
+def points(config, run):
+    """Return how many values of a run a panel shows."""
+    (key,) = config.get("metrics") or config["mediaKeys"]
+    if "xAxis" in config:
+        return sum(key in row and config["xAxis"] in row for row in run["history"])
+    return key in run["summary"]
+
+
+def uploaded(sources, monkeypatch, home):
+    """Upload to a fake server, check that every panel has data, and return the runs there by name."""
+    with wandb_here(monkeypatch, home) as server:
+        mirrors.make(sources)
+        wandb.upload(sources)
+    drawn = [(own, selected(server, own), panel["config"]) for own, panels in grids(server) for panel in panels]
+    assert len(drawn) > 10
+    assert not [(own["name"], config) for own, there, config in drawn if not any(points(config, run) for run in there)]
+    del server.runs[f"summary-{sources.plan.scale.name}"]
+    found = {run["displayName"]: run for run in server.runs.values()}
+    assert len(found) == len(server.runs)
+    return found
+
+
+def test_runs_without_shipped_histories_are_marked(three, made, monkeypatch, tmp_path):
+    there = uploaded(three, monkeypatch, tmp_path)
+    found = [there.pop(one.run_id) for one in made.records[:3]]
+    assert not there
+    assert [len(run["history"]) for run in found] == [2, 2, 0]
+    assert [run["summary"]["test_accuracy"] for run in found] == [0.5, 0.75, 0.5]
+    marks = [[tag for tag in run["tags"] if tag.startswith("history:")] for run in found]
+    assert marks == [[], ["history:retrained"], ["history:none"]]
+    assert "Tables and verdicts use the first training" in found[1]["notes"]
+    assert json.loads(found[2]["config"])["workers"]["value"] == 4
+    report = wandb.write(three)[0].read_text()
+    assert "1 of 3 runs (tag history:retrained)" in report
+    assert "1 of 3 runs (tag history:none)" in report
+
+
+def test_retrained_runs_count_in_no_result(three):
+    assert (len(three.finished), len(three.retrained)) == (1, 1)
+    assert [*three.runs.runs["test_accuracy"]] == [0.5] * 3
+
+
+def test_only_runs_with_curves_are_browsed(three):
+    assert len([*mirrors.browse(three).iterdir()]) == 2
+
+
+def test_a_later_record_gets_its_own_wandb_run(three, made):
+    before = mirrors.make(three)
+    for one in made.records[1:3]:
+        fake_record(one.run, three.results, ["train_loss"])
+    later = dataclasses.replace(three)
+    after = mirrors.make(later)
+    assert [before[one.run_id] == after[one.run_id] for one in made.records[:3]] == [True, False, False]
+    assert {*mirrors.waiting(later.mirrored.values())} == {*after.values()}
+
+
+def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
+    """Otherwise a killed command would leave a run that is uploaded without its curves."""
+    (one,), seen, by_step = three.finished, [], mirror.by_step
+    monkeypatch.setattr(mirror, "by_step", lambda rows: seen.append(mirrors.folders(one)) or by_step(rows))
+    folder = mirrors.replay(one, three)
+    assert (seen, mirrors.folders(one)) == ([[]], [folder])
+    assert (folder.parent / "latest-run").resolve() == folder
+
+
+def test_the_shipped_scale_has_all_runs_and_views(tmp_path):
+    sources = Sources(Plan("reduced"), tmp_path, FIGURES)
+    assert {*sources.mirrored} == {*sources.plan.runs}
+    assert [len(view.sections[0].panels) for view in wandb.views(sources)] == [5, 5, 5]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("scale", ["reduced", "photographs"])
+def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
+    """The server gets every run of the shipped table, with all steps of its history and its final accuracy."""
+    sources = Sources(Plan(scale), tmp_path / "results", FIGURES)
+    there, table = uploaded(sources, monkeypatch, tmp_path), read_runs(sources.table_of_runs)
+    assert {*there} == {*table.index}
+    for name, one in sources.mirrored.items():
+        assert [row["_step"] for row in there[name]["history"]] == sorted({*one.history["step"]})
+        assert there[name]["exit"] == 0
+        if name not in sources.retrained and math.isfinite(accuracy := table.at[name, "test_accuracy"]):
+            assert there[name]["summary"]["test_accuracy"] == pytest.approx(accuracy)
