@@ -116,6 +116,7 @@ class WandbServer:
         self.files: dict[str, bytes] = {}
         self.answers = {
             "GetProjects": self.listed_projects,
+            "query Runs(": self.listed_runs,
             "ProjectViews": self.listed_views,
             "query View(": self.listed_views,
             "upsertView": self.save,
@@ -150,6 +151,18 @@ class WandbServer:
         more = {"__typename": "Project", "entityName": "team", "createdAt": "2026", "isBenchmark": False, "user": None}
         edges = [{"node": {"id": name, "name": name, **more}} for name in self.projects]
         return {"models": {"pageInfo": END, "edges": edges}}
+
+    def listed_runs(self, given: dict[str, Any]) -> dict[str, Any]:
+        """Return one page of a project's runs that have a tag."""
+        if given["project"] not in self.projects:
+            return {"project": None}
+        (tag,), first = json.loads(given["filters"])["tags"]["$in"], int(given.get("cursor") or 0)
+        runs = [run for run in self.runs.values() if run["project"] == given["project"] and tag in run["tags"]]
+        states, last = {None: "running", 0: "finished"}, first + given["perPage"]
+        nodes = [{"name": run["name"], "projectId": 1, "state": states.get(run["exit"], "failed")} for run in runs]
+        edges = [{"node": node, "cursor": str(place)} for place, node in enumerate(nodes, start=1)]
+        page = {"edges": edges[first:last], "pageInfo": END | {"hasNextPage": last < len(runs)}}
+        return {"project": {"runCount": len(runs), "runs": page}}
 
     def listed_views(self, given: dict[str, Any]) -> dict[str, Any]:
         """Return the saved views of one type, or only those with a given name."""

@@ -12,7 +12,7 @@ from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 from fakes import fake_record, fake_sources, wandb_here
 from unlocked.artifact import mirror, shipped
 from unlocked.artifact.plan import Plan
-from unlocked.report import mirrors, runs, wandb
+from unlocked.report import mirrors, runs, summary, wandb
 from unlocked.report.sources import FIGURES, Sources, read_runs
 
 
@@ -94,6 +94,36 @@ def test_runs_without_shipped_histories_are_marked(three, made, monkeypatch, tmp
     report = wandb.write(three)[0].read_text()
     assert "1 of 3 runs (tag history:retrained)" in report
     assert "1 of 3 runs (tag history:none)" in report
+
+
+@pytest.mark.parametrize(("losses", "rows", "waiting"), [(1, 2, 0), (2, 0, 1)])
+def test_a_run_that_is_marked_as_sent_but_did_not_arrive(three, monkeypatch, tmp_path, capsys, losses, rows, waiting):
+    """It is sent again. If it is lost again, it waits for the next upload."""
+    name, ends = three.finished[0].run_id, []
+    with wandb_here(monkeypatch, tmp_path) as server:
+        receive = server.stream
+
+        def lose(run, sent):
+            if run.startswith(name) and sum(ends) < losses:
+                ends.append(bool(sent.get("complete")))
+            else:
+                receive(run, sent)
+
+        server.stream = lose
+        mirrors.make(three)
+        mirrors.upload(three, {"entity": "team", "project": "unlocked"})
+    assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [rows]
+    assert len(mirrors.waiting(three.mirrored.values())) == waiting
+    assert capsys.readouterr().err.count("W&B has not confirmed 1 of") == losses
+
+
+def test_a_second_project_gets_all_runs(three, monkeypatch, tmp_path):
+    monkeypatch.setattr(summary, "send", lambda *_: None)
+    with wandb_here(monkeypatch, tmp_path) as server:
+        for folder in mirrors.make(three).values():
+            next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
+        wandb.upload(three)
+    assert [run["exit"] for run in server.runs.values()] == [0] * 3
 
 
 def test_retrained_runs_count_in_no_result(three):

@@ -83,8 +83,47 @@ def waiting(known: Iterable[Record]) -> dict[Path, Record]:
     return {folder: one for one in known for folder in folders(one) if waits(folder)}
 
 
+def arrived(sources: Sources, to: dict[str, str]) -> set[str]:
+    """Ask W&B's server for the ids of the scale's runs that it has received to their end."""
+    import wandb
+
+    tags = {"tags": {"$in": [f"scale:{sources.plan.scale.name}"]}}
+    try:
+        runs = wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PART)
+        return {run.id for run in runs if run.state in ("finished", "failed")}
+    except ValueError:  # the project does not exist yet
+        return set()
+
+
+def unmark(sent: Iterable[Path]) -> None:
+    """Make offline runs wait for an upload again."""
+    for marker in [path for folder in sent for path in folder.glob("*.wandb.synced")]:
+        marker.unlink()
+
+
+def forget_other_projects(sources: Sources, to: dict[str, str]) -> None:
+    """Make all offline runs wait again if the project has none: W&B marks that a run was sent, but not where to."""
+    if not arrived(sources, to):
+        unmark(folder for one in sources.mirrored.values() for folder in folders(one))
+
+
 def upload(sources: Sources, to: dict[str, str]) -> None:
-    """Upload all offline runs.
+    """Upload all offline runs, and once more those that did not arrive.
+
+    The server is asked because `wandb sync` can mark a run as sent without having sent its values. Runs that are
+    still missing wait for the next upload; this is no error, because the server may only be late.
+    """
+    for next_step in ("they are sent again", "if they stay empty there, run the command again"):
+        sent, there = send(sources, to), arrived(sources, to)
+        lost = [folder for folder in sent if next(folder.glob("*.wandb")).stem.removeprefix("run-") not in there]
+        if not lost:
+            return
+        unmark(lost)
+        say(f"W&B has not confirmed {len(lost)} of {plural(len(sent), 'run')}; {next_step}")
+
+
+def send(sources: Sources, to: dict[str, str]) -> list[Path]:
+    """Send all offline runs that wait, and return their folders.
 
     If W&B cannot read a run to its end, the run is created again from its record, and then uploaded.
     """
@@ -99,6 +138,7 @@ def upload(sources: Sources, to: dict[str, str]) -> None:
         raise DataError(f"{left[0]}: W&B rejected it; run the command again, finished uploads are kept")
     for folder in damaged:
         shutil.rmtree(folder)
+    return [*(folder for folder in own if folder not in damaged), *anew]
 
 
 def sync(wanted: list[Path], to: dict[str, str]) -> list[Path]:

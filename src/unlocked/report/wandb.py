@@ -254,7 +254,7 @@ def listing(sources: Sources, to: dict[str, str]) -> str:
     """Return a text that lists what an upload would send, and where to."""
     known, made = sources.mirrored.values(), definitions(sources)
     folders = mirrors.waiting(known)
-    size = sum(path.stat().st_size for folder in folders for path in folder.rglob("*") if path.is_file())
+    size = sum(path.stat().st_size for folder in folders for path in folder.glob("*.wandb"))
     where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
     lines = [f"to {where}: {plural(len(folders), 'offline run')} ({human_bytes(size)}), {plural(len(made), 'report')}"]
     lines += [f"  run {one.folder.name}" for one in folders.values()]
@@ -273,6 +273,7 @@ def upload(sources: Sources) -> list[str]:
     if not (entity := to["entity"] or wandb.Api().default_entity):
         raise DataError("the key has no default entity: name one, --runtime wandb_entity=TEAM")
     to["entity"] = str(entity)
+    mirrors.forget_other_projects(sources, to)
     print(f"uploading {listing(sources, to).splitlines()[0]}", flush=True)
     mirrors.upload(sources, to)
     summary.send(sources, to)
