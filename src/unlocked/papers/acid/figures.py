@@ -118,7 +118,7 @@ def figure_3(_: Context) -> Figure:
         places = nx.kamada_kawai_layout(graph)
         nx.draw_networkx_edges(graph, places, ax=ax, width=0.5, edge_color=style.BLUE, alpha=0.6)
         nx.draw_networkx_nodes(graph, places, ax=ax, node_size=12, node_color=style.BLACK)
-        ax.set(title=GRAPHS[row.graph].title, aspect="equal")
+        ax.set(title=GRAPHS[row.graph].title, aspect="equal", xlim=(-1.2, 1.2), ylim=(-1.2, 1.2))
         ax.axis("off")
         text = f"$\\chi_1={row.chi1:.2f}$\n$\\chi_2={row.chi2:.2f}$"
         ax.text(0.5, -0.08, text, transform=ax.transAxes, ha="center", va="top")
