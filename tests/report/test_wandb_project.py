@@ -3,7 +3,9 @@
 import dataclasses
 import json
 import math
+import re
 import shutil
+from collections import Counter
 
 import pytest
 from wandb_workspaces.reports.v2.internal import Spec
@@ -158,6 +160,9 @@ def test_the_shipped_scale_has_all_runs_and_views(tmp_path):
     sources = Sources(Plan("reduced"), tmp_path, FIGURES)
     assert {*sources.mirrored} == {*sources.plan.runs}
     assert [len(view.sections[0].panels) for view in wandb.views(sources)] == [5, 5, 5]
+    manual = (FIGURES.parent / "docs" / "tracking.md").read_text()
+    said = {tag: int(count) for count, tag in re.findall(r"(?m)^\| (\d+) \|.*\| (?:`(history:\w+)` )?\|$", manual)}
+    assert said == Counter(mirrors.mark(one, sources) for one in sources.mirrored.values())
 
 
 @pytest.mark.long
