@@ -91,7 +91,7 @@ def test_synchronous_steps_by_hand(clock: Clock) -> None:
         ({"law": "uniform"}, "law"),
         ({"law": "gamma", "variation": 0.0}, "variation"),
         ({"variation": 0.5}, "variation"),  # has no effect unless the law is gamma
-        ({"slow_workers": 1, "slow_factor": 0.5}, "slow_factor"),
+        ({"slow_workers": 1, "slow_factor": 0.0}, "slow_factor"),
         ({"slow_factor": 4.0}, "slow_factor"),  # has no effect without slow workers
         ({"latency": float("inf")}, "latency"),
     ],
