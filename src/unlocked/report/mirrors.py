@@ -37,7 +37,9 @@ def make(sources: Sources, only_curves: bool = False) -> dict[str, Path]:
 
     `only_curves` leaves out runs of which only the final values are known.
     """
-    known = [one for one in sources.mirrored.values() if not (only_curves and one.history.empty)]
+    # Viewers open the newest run, so those of the first figure are created last.
+    ordered = [sources.mirrored[name] for name in reversed(sources.plan.runs) if name in sources.mirrored]
+    known = [one for one in ordered if not (only_curves and one.history.empty)]
     if missing := [one for one in known if not folders(one)]:
         say(f"creating {plural(len(missing), 'offline W&B run')} from the records")
     with ThreadPoolExecutor(AT_ONCE) as pool:
