@@ -116,7 +116,8 @@ def upload(sources: Sources, to: dict[str, str]) -> None:
     still missing wait for the next upload; this is no error, because the server may only be late.
     """
     for next_step in ("they are sent again", "if they stay empty there, run the command again"):
-        sent, there = send(sources, to), arrived(sources, to)
+        sent = send(sources, to)
+        there = arrived(sources, to) if sent else set()
         lost = [folder for folder in sent if next(folder.glob("*.wandb")).stem.removeprefix("run-") not in there]
         if not lost:
             return

@@ -9,9 +9,9 @@ from typing import Any, Literal
 
 from unlocked.artifact.mirror import OWN, SECONDS_TO_UPLOAD
 from unlocked.report import claims
-from unlocked.report.sources import Sources, show
+from unlocked.report.sources import METRICS, Sources, show
 
-VALUES = ("status", "test_accuracy", "train_loss", "consensus_distance", "wall_seconds", "commit")  # results per run
+VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
 
 

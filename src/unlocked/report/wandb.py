@@ -217,19 +217,14 @@ def first_screen(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
 def views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
     """Yield the saved views that have curves: one for each item with the setting `view`, then that of all runs."""
     scale = sources.plan.scale.name
-    for item in (item for paper in PAPERS for item in sources.items(paper)):
-        if metrics := [metric for metric in item.config.view if metric in logged(runs_of(item, sources))]:
+    for item in (item for paper in PAPERS for item in sources.items(paper) if item.config.view):
+        known = logged(runs_of(item, sources))
+        if metrics := [metric for metric in item.config.view if metric in known]:
             _, groups = grouping(item, sources)
             drawn = [panel("over_epochs", metric, place, groups) for place, metric in enumerate(metrics)]
             own = tagged(f"item:{item.name}", f"scale:{scale}")
-            yield saved_view(
-                scale + item.name,
-                f"{PAPERS[item.paper].short}, {scale} scale: {item.config.title}",
-                drawn,
-                own,
-                ["Group"],
-                to,
-            )
+            title = f"{PAPERS[item.paper].short}, {scale} scale: {item.config.title}"
+            yield saved_view(scale + item.name, title, drawn, own, ["Group"], to)
     if has_curves(sources):
         yield first_screen(sources, to)
 
