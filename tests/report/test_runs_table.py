@@ -177,6 +177,41 @@ def test_two_runs_that_diverged_agree(path: Path, tmp_path: Path) -> None:
     assert f"{first['run'][0]}: agrees, as both diverged\n" in runs.compare(here, tmp_path / "runs.csv")
 
 
+def with_seeds(path, accuracies, **columns):
+    """Return a table of one group with these accuracies, and its runs as trained again on another processor."""
+    there = pd.read_csv(path).iloc[[0] * len(accuracies)].reset_index(drop=True)
+    there = there.assign(run=[f"s{k}" for k in there.index], test_accuracy=accuracies, **columns)
+    return there, there.assign(generation="another", history="0" * 16)
+
+
+@pytest.mark.parametrize(("then", "now"), [("completed", "diverged"), ("diverged", "completed")])
+def test_a_run_that_diverged_once_differs(path, tmp_path, then, now):
+    there, here = with_seeds(path, [0.70, 0.71, 0.72, 0.73], status=[then, *["completed"] * 3])
+    there.to_csv(tmp_path / "runs.csv", index=False)
+    text = runs.compare(here.iloc[:1].assign(status=now), tmp_path / "runs.csv")
+    assert f"s0: differs, as it {then} there and {now} here" in text
+
+
+def test_a_diverged_seed_does_not_widen_the_spread(path, tmp_path):
+    there, here = with_seeds(path, [0.70, 0.71, 0.72, 0.73, 0.1], status=[*["completed"] * 4, "diverged"])
+    there.to_csv(tmp_path / "runs.csv", index=False)
+    text = runs.compare(here.iloc[:1].assign(test_accuracy=0.4), tmp_path / "runs.csv")
+    assert "s0: differs, by the spread of 4 seeds" in text
+
+
+def test_a_shared_shift_is_shown_although_every_run_agrees(path, tmp_path):
+    """Diverged and bit-identical runs do not count. The interval is 1 ± 4.303 × 0.2 / √3."""
+    there, here = with_seeds(path, [0.70, 0.71, 0.72, 0.73, 0.1], status=[*["completed"] * 4, "diverged"])
+    there.to_csv(tmp_path / "runs.csv", index=False)
+    here["test_accuracy"] += [-0.008, -0.012, -0.010, 0, 0.3]
+    here.loc[3, "history"] = there.loc[3, "history"]
+    assert runs.compare(here, tmp_path / "runs.csv").splitlines()[-3:] == [
+        "  here minus there: mean -1.00, 95 % interval [-1.50, -0.50]",
+        "  without sign: median 1.00, largest 1.20 (s1)",
+        "5 runs compared: 1 same, 4 agrees, 0 differs, 0 undecided",
+    ]
+
+
 def test_a_table_of_0_1_0_knows_the_records_of_0_1_0(path: Path, tmp_path: Path) -> None:
     """A run had another id then, by which its folder is still named."""
     here = pd.read_csv(path).iloc[:1]

@@ -23,7 +23,7 @@ from unlocked.artifact.record import Record
 from unlocked.errors import DataError
 from unlocked.items.output import atomically
 from unlocked.papers.run import Run
-from unlocked.report.inference import FEWEST
+from unlocked.report.inference import FEWEST, summarise
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 from unlocked.units import plural
 
@@ -102,8 +102,8 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
     """Compare runs that were trained again with the table in `path`; returns a report with a line per run.
 
     `same` means bit-identical, `agrees` within the spread over seeds or diverged both times, and `differs` beyond the
-    spread, or not identical although machine and versions are the same. `undecided` means that the table has too few
-    seeds for a spread. Raises `DataError` if the table contains none of the runs.
+    spread, diverged only once, or not identical although machine and versions are the same. `undecided` means that the
+    table has too few completed seeds for a spread. Raises `DataError` if the table contains none of the runs.
 
     `records` are those of the runs. A record of release 0.1.0 is also found in a table of that release, where its run
     has another id.
@@ -116,9 +116,28 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
     found = {name: judged(row, known, level) for name, row in now.iterrows()}
     lines = [machines("there", known.loc[now.index]), machines("here", now)]
     lines += [f"{name}: {word}{more}" for name, (word, more) in found.items()]
+    lines += accuracy_changes(now, known.loc[now.index])
     counts = Counter(word for word, _ in found.values())
     each = ", ".join(f"{counts[word]} {word}" for word in ("same", "agrees", "differs", "undecided"))
     return "\n".join([*lines, f"{plural(len(now), 'run')} compared: {each}"])
+
+
+def accuracy_changes(now: pd.DataFrame, then: pd.DataFrame) -> list[str]:
+    """Summarise the change of test accuracy over runs that completed twice with different histories.
+
+    The mean reveals a shift that all runs share, which tests of single runs miss. Fewer than three runs give no lines.
+    """
+    counted = (now["history"] != then["history"]) & (now["status"] == "completed") & (then["status"] == "completed")
+    points = 100 * (now["test_accuracy"] - then["test_accuracy"])[counted].dropna()
+    if len(points) < FEWEST:
+        return []
+    mean, size = summarise(points.tolist(), log=False), points.abs()
+    interval = f", 95 % interval [{mean.low:+.2f}, {mean.high:+.2f}]" if mean.freedom else ""
+    return [
+        f"change of test accuracy in points, over {len(points)} runs that completed twice and are not the same:",
+        f"  here minus there: mean {mean.value:+.2f}{interval}",
+        f"  without sign: median {size.median():.2f}, largest {size.max():.2f} ({size.idxmax()})",
+    ]
 
 
 def machines(where: str, runs: pd.DataFrame) -> str:
@@ -145,7 +164,9 @@ def judged(row: pd.Series, known: pd.DataFrame, level: float) -> tuple[str, str]
         return "differs", f", though the machine and the versions are alike: {changes}"
     if row["status"] == then["status"] == "diverged":
         return "agrees", ", as both diverged"
-    seeds = known[known["group"] == then["group"]]
+    if row["status"] != then["status"]:
+        return "differs", f", as it {then['status']} there and {row['status']} here: {changes}"
+    seeds = known[(known["group"] == then["group"]) & (known["status"] == "completed")]
     if len(seeds) < FEWEST:
         return "undecided", f", with the spread of only {plural(len(seeds), 'seed')}: {changes}"
     within = all(within_spread(row[key], seeds[key], level) for key in shown)
