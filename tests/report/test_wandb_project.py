@@ -37,15 +37,17 @@ def three(made, tmp_path):
     return own
 
 
+def passes(run, condition):
+    key, op, value = condition["key"], condition["op"], condition["value"]
+    if key["name"] == "tags":
+        return (value[0] in run["tags"]) == {"IN": True, "NIN": False}[op]
+    assert (key["section"], op) == ("summary", "!=")
+    return run["summary"].get(key["name"]) != value
+
+
 def selected(server, runset):
     """Return the runs on the server that pass the filters of a set of runs."""
-    filters = runset["filters"]["filters"]
-    assert {(own["key"]["name"], own["op"]) for own in filters} <= {("tags", "IN"), ("tags", "NIN")}
-    return [
-        run
-        for run in server.runs.values()
-        if all((own["value"][0] in run["tags"]) == (own["op"] == "IN") for own in filters)
-    ]
+    return [run for run in server.runs.values() if all(passes(run, own) for own in runset["filters"]["filters"])]
 
 
 def grids(server):
@@ -70,13 +72,14 @@ def points(config, run):
 
 
 def uploaded(sources, monkeypatch, home):
-    """Upload to a fake server, check that every panel has data, and return the runs there by name."""
+    """Upload to a fake server, check that every panel has data and no diverged run, and return the runs by name."""
     with wandb_here(monkeypatch, home) as server:
         mirrors.make(sources)
         wandb.upload(sources)
     drawn = [(own, selected(server, own), panel["config"]) for own, panels in grids(server) for panel in panels]
     assert len(drawn) > 10
     assert not [(own["name"], config) for own, there, config in drawn if not any(points(config, run) for run in there)]
+    assert "diverged" not in {run["summary"].get("status") for _, there, _ in drawn for run in there}
     del server.runs[f"summary-{sources.plan.scale.name}"]
     found = {run["displayName"]: run for run in server.runs.values()}
     assert len(found) == len(server.runs)
@@ -96,6 +99,13 @@ def test_runs_without_shipped_histories_are_marked(three, made, monkeypatch, tmp
     report = wandb.write(three)[0].read_text()
     assert "1 of 3 runs (tag history:retrained)" in report
     assert "1 of 3 runs (tag history:none)" in report
+
+
+def test_a_diverged_run_is_uploaded_but_counts_in_no_mean(three, made, monkeypatch, tmp_path):
+    lost = dataclasses.replace(made.records[1], summary=made.records[1].summary | {"status": "diverged"})
+    shipped.pack([made.records[0], lost], three.shipped_runs)
+    assert uploaded(three, monkeypatch, tmp_path)[lost.run_id]["summary"]["status"] == "diverged"
+    assert "Not shown: 1 run that diverged" in wandb.write(three)[0].read_text()
 
 
 @pytest.mark.parametrize(("losses", "rows", "waiting"), [(1, 2, 0), (2, 0, 1)])

@@ -117,7 +117,8 @@ def test_panels_show_the_runs_with_the_items_tag(sources: Sources, specs: dict[s
     assert len(grids) == len(followed) > 2
     for item, grid in zip(followed, grids, strict=True):
         (runs,) = grid["metadata"]["runSets"]
-        filters = runs["filters"]["filters"]
+        *filters, status = runs["filters"]["filters"]
+        assert (status["key"]["name"], status["op"], status["value"]) == ("status", "!=", "diverged")
         assert [f["key"] for f in filters] == [{"section": "run", "name": "tags"}] * 2
         assert [(f["op"], f["value"]) for f in filters] == [("IN", [f"item:{item.name}"]), ("IN", ["scale:quick"])]
         assert filters[1]["connector"] == "AND"

@@ -31,6 +31,7 @@ from unlocked.units import human_bytes, plural
 X_AXIS = {"over_epochs": "epoch", "over_time": "virtual_time", "over_log_time": "virtual_time"}  # by kind of panel
 LOGARITHMIC = ("loss", "distance", "error", "norm")  # metrics with these words in their names get a logarithmic axis
 FIRST = 5  # number of panels in the saved view
+NOT_DIVERGED = "SummaryMetric('status') != 'diverged'"  # filter: as in figures, diverged runs count in no mean
 NOWHERE = {"entity": "", "project": ""}  # destination of definitions that are not uploaded
 
 
@@ -61,9 +62,10 @@ def grouping(item: Item, sources: Sources) -> tuple[list[str], int]:
     return list(rows), max(1, len(rows.drop_duplicates()))
 
 
-def runs_of(item: Item, sources: Sources) -> list[Record]:
-    """Return those of an item's runs that W&B shows."""
-    return [sources.mirrored[name] for name in item.runs if name in sources.mirrored]
+def runs_of(item: Item, sources: Sources, *, diverged: bool = False) -> list[Record]:
+    """Return the runs that an item's panels show, or those that they leave out because they `diverged`."""
+    known = (sources.mirrored[name] for name in item.runs if name in sources.mirrored)
+    return [one for one in known if one.diverged == diverged]
 
 
 def logged(runs: Iterable[Record]) -> set[str]:
@@ -80,7 +82,7 @@ def panels(item: Item, sources: Sources, groups: int) -> list[Any]:
     runs = runs_of(item, sources)
     over_time = logged(runs)
     final = over_time.union(*(one.summary["metrics"] for one in runs))
-    complete = sum(not (one.diverged or one.history.empty) for one in runs) == len(item.runs)
+    complete = sum(not one.history.empty for one in runs) == len(item.runs)
     drawn: list[Any] = []
     for kind, metric in ((kind, metric) for kind, own in item.config.panels.items() for metric in own):
         if metric in (final if kind == "final" else over_time):
@@ -123,7 +125,7 @@ def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
     runs = reports.Runset(
         **to,
         name=item.name,
-        filters=tagged(f"item:{item.name}", f"scale:{sources.plan.scale.name}"),
+        filters=tagged(f"item:{item.name}", f"scale:{sources.plan.scale.name}") + f" and {NOT_DIVERGED}",
         order=[reports.OrderBy("Name", ascending=True)],
         groupby=[f"config.{key}" for key in keys],
     )
@@ -131,13 +133,16 @@ def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
 
 
 def caveats(item: Item, sources: Sources) -> list[str]:
-    """Return sentences on why an item's panels can differ from its figure or table; none if both show the same."""
+    """Return sentences on the runs that an item's panels leave out, or show differently from its figure or table."""
     marks = Counter(mirrors.mark(one, sources) for one in runs_of(item, sources))
-    return [
+    said = [
         f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
         for mark, note in mirror.NOTES.items()
         if marks[mark]
     ]
+    if lost := len(runs_of(item, sources, diverged=True)):
+        said.append(f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status.")
+    return said
 
 
 def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
@@ -190,14 +195,15 @@ def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any
 
 
 def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[str], to: dict[str, str]) -> Any:
-    """Return a saved view with the panels `drawn`, of the runs that have curves and pass `filters`.
+    """Return a saved view with the panels `drawn`, of the runs that have curves, did not diverge and pass `filters`.
 
     Runs are grouped `by` these columns. W&B finds the view again by its `key`.
     """
     import wandb_workspaces.workspaces as workspaces
 
     runs = workspaces.RunsetSettings(
-        filters=f"{filters} and Tags() not in ['{mirror.NO_HISTORY}']", groupby=[*map(workspaces.Metric, by)]
+        filters=f"{filters} and Tags() not in ['{mirror.NO_HISTORY}'] and {NOT_DIVERGED}",
+        groupby=[*map(workspaces.Metric, by)],
     )
     section = workspaces.Section(name="Mean and range over seeds", panels=drawn, is_open=True, pinned=True)
     settings = workspaces.WorkspaceSettings(x_axis="epoch")
