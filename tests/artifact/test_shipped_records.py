@@ -1,12 +1,13 @@
 """Tests packing the records of many runs into one file, and restoring them from it."""
 
 import zipfile
+from dataclasses import replace
 
 import pytest
 from test_record import history, summary
 
 from comparison import assert_same_record
-from unlocked.artifact import record, shipped
+from unlocked.artifact import files, record, shipped
 from unlocked.errors import DataError
 
 
@@ -43,6 +44,20 @@ def test_only_what_is_wanted_and_missing_is_made(packed, tmp_path):
 def test_the_same_records_give_the_same_bytes(packed, tmp_path):
     _, records, path = packed
     assert shipped.pack(records, tmp_path / "again.zip").read_bytes() == path.read_bytes()
+
+
+def test_the_folder_and_account_of_the_author_are_not_passed_on(packed, tmp_path):
+    runs, (one, _), _ = packed
+    passed_on = replace(one.run.runtime, threads=3)
+    own = replace(passed_on, data_root="/scratch/images", wandb_entity="lab", wandb_project="draft")
+    path = shipped.pack([replace(one, run=replace(one.run, runtime=own))], tmp_path / "own.zip")
+    shipped.take_up(path, tmp_path, runs)
+    assert record.load(record.folder_of(tmp_path, one.run)).run.runtime == passed_on
+
+
+@pytest.mark.parametrize("name", ["reduced/runs.zip", "photographs/runs.zip", "retrained/reduced.zip"])
+def test_shipped_runs_read_their_data_from_the_default_folder(name):
+    assert {line["settings"]["runtime"]["data_root"] for line, _ in shipped.read(files.FIGURES / name)} == {"data"}
 
 
 def test_a_file_that_cannot_be_read_is_named(packed, tmp_path):

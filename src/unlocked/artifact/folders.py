@@ -90,6 +90,11 @@ def sealed(summary: dict[str, Any], folder: Path) -> dict[str, Any]:
     return summary | {"digest": digest_of_summary(summary)}
 
 
+def unsealed(summary: dict[str, Any]) -> dict[str, Any]:
+    """Return a summary without the digests that `sealed` adds, which are only valid for the files of one folder."""
+    return {key: value for key, value in summary.items() if key not in ("files", "digest")}
+
+
 def damage(folder: Path) -> str | None:
     """Return what is wrong with the record in a folder, or None if it is intact.
 

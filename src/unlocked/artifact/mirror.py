@@ -25,6 +25,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from unlocked.artifact.folders import unsealed
 from unlocked.artifact.record import Record, partial, provenance
 from unlocked.console import say
 from unlocked.errors import choose, one_line
@@ -177,7 +178,7 @@ def replay(one: Record, items: Iterable[str], mark: str = "") -> Path:
     The W&B id is derived from the recorded results, so repeated calls create the same W&B run. It is written in a
     temporary folder, so that a killed process leaves no incomplete run. `mark` is an additional tag, a key of `NOTES`.
     """
-    run, summary = one.run, {key: value for key, value in one.summary.items() if key not in ("files", "digest")}
+    run, summary = one.run, unsealed(one.summary)
     known = hashlib.sha256(json.dumps(summary, sort_keys=True).encode()).hexdigest()
     tags = tags_of(run, items, summary["provenance"]["commit"]) + [mark] * bool(mark)
     (place := working(one.folder) / "wandb").mkdir(parents=True, exist_ok=True)

@@ -7,6 +7,7 @@ another disk, `take_up` restores the records as training would have written them
 
 from __future__ import annotations
 
+import inspect
 import io
 import json
 import zipfile
@@ -15,31 +16,50 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
+from pyarrow import parquet
 
 from unlocked.artifact import config, record
+from unlocked.artifact.folders import unsealed
 from unlocked.artifact.record import HISTORY, Record
 from unlocked.errors import DataError, named
 from unlocked.items.output import atomically
-from unlocked.papers.run import Run
+from unlocked.papers.run import Run, Runtime
 
 FORMAT = 1  # version of the file format, stored in the first line of `runs.jsonl`
 SETTINGS, HISTORIES = "runs.jsonl", "histories.parquet"
+PERSONAL = ("data_root", "wandb_entity", "wandb_project")  # runtime settings that would be wrong for anyone else
+
+
+def portable(run: Run) -> dict[str, Any]:
+    """Return a run's settings, with the defaults instead of its `PERSONAL` ones."""
+    settings = run.settings()
+    return settings | {"runtime": settings["runtime"] | {name: getattr(Runtime, name) for name in PERSONAL}}
+
+
+def compressed(table: pd.DataFrame) -> bytes:
+    """Return histories as a Parquet file.
+
+    Large pages without dictionaries make it a quarter smaller than the defaults do, because runs repeat values of other
+    runs and each page is compressed separately.
+    """
+    pages = {"use_dictionary": False, "data_page_size": 2**24}
+    if "max_rows_per_page" in inspect.signature(parquet.write_table).parameters:  # old versions of pyarrow lack it
+        pages["max_rows_per_page"] = 2**20
+    return bytes(table.to_parquet(index=False, compression="zstd", compression_level=19, **pages))
 
 
 def pack(records: Iterable[Record], path: Path) -> Path:
     """Write records into one file and return its path."""
     lines, histories = [json.dumps({"format": FORMAT})], []
     for one in records:
-        lines.append(json.dumps({"settings": one.run.settings(), "summary": one.summary}, sort_keys=True))
+        lines.append(json.dumps({"settings": portable(one.run), "summary": unsealed(one.summary)}, sort_keys=True))
         histories.append(one.history.assign(run=one.run_id))
     table = pd.concat(histories) if histories else pd.DataFrame(columns=[*HISTORY, "run"])
-    table = table.astype({"run": "category", "metric": "category"})
-    packed = io.BytesIO()
-    table.to_parquet(packed, index=False, compression="zstd", compression_level=19)
+    packed = compressed(table.astype({"run": "category", "metric": "category"}))
 
     def write(whole: Path) -> None:
         with zipfile.ZipFile(whole, "w") as archive:  # a format that every tool can unpack
-            for name, content in ((SETTINGS, "\n".join(lines).encode()), (HISTORIES, packed.getvalue())):
+            for name, content in ((SETTINGS, "\n".join(lines).encode()), (HISTORIES, packed)):
                 without_time = zipfile.ZipInfo(name)  # so that the same records give identical bytes
                 archive.writestr(without_time, content, zipfile.ZIP_DEFLATED, compresslevel=9)
 
@@ -83,7 +103,7 @@ def take_up(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
         return []
     made = []
     for line, history in read(path, missing):
-        summary = {key: value for key, value in line["summary"].items() if key not in ("files", "digest")}
+        summary = unsealed(line["summary"])
         record.write(missing[summary["run_id"]], config.run_from(line["settings"]), history, summary)
         made.append(summary["run_id"])
     return made
