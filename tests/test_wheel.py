@@ -120,9 +120,11 @@ def test_without_the_extra_a_command_says_what_to_install(python: Callable) -> N
 
 
 def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
-    """The wheel is smaller than 8 MB, most of which are the shipped figures, and declares that it has type hints."""
-    assert wheel.stat().st_size < 8e6
+    """Code and figures take less than 5 MB, and so do the shipped runs. The wheel declares that it has type hints."""
     with zipfile.ZipFile(wheel) as archive:
+        runs = sum(entry.compress_size for entry in archive.infolist() if entry.filename.endswith(".zip"))
+        assert 0 < runs < 5e6
+        assert wheel.stat().st_size - runs < 5e6
         assert {"unlocked/py.typed", "unlocked/shipped/Snakefile"} <= {*archive.namelist()}
 
 
