@@ -14,7 +14,7 @@ from PIL import Image
 from unlocked.report import pictures
 
 
-def drawn(path: Path, panels: int, shared: bool) -> Path:
+def drawn(path: Path, panels: int, shared: bool, own_legends: bool = False) -> Path:
     """Draw panels side by side with a legend below, and return the path of the picture."""
     figure = Figure(figsize=(6.8, 2.4), dpi=200, layout="constrained")
     axes = figure.subplots(1, panels, squeeze=False, sharey=shared)[0]
@@ -22,7 +22,10 @@ def drawn(path: Path, panels: int, shared: bool) -> Path:
     for ax in axes:
         ax.set_xlabel("epochs")
         ax.spines[["top", "right"]].set_visible(False)
-    figure.legend(lines[:1], ["one method"], loc="outside lower center")
+        if own_legends:
+            ax.legend(["one method"], loc="upper center", bbox_to_anchor=(0.5, -0.4))
+    if not own_legends:
+        figure.legend(lines[:1], ["one method"], loc="outside lower center")
     figure.savefig(path)
     return path
 
@@ -39,6 +42,12 @@ def test_panels_with_axes_of_their_own_are_cut(panels: int, shared: bool, rows: 
     ink = [int((np.asarray(part.convert("L")) < pictures.DARK).sum()) for part in parts]
     assert sum(ink) == pytest.approx((np.asarray(Image.open(path).convert("L")) < pictures.DARK).sum(), rel=0.02)
     assert all(sum(tile.exact for tile in row) <= 680 for row in found)
+
+
+@pytest.mark.parametrize("panels", [2, 3])
+def test_a_legend_of_one_panel_stays_with_it(panels: int, tmp_path: Path) -> None:
+    path = drawn(tmp_path / "figure.png", panels, shared=False, own_legends=True)
+    assert [[tile.height for tile in row] for row in pictures.tiles(path, 680)] == [[240] * panels]
 
 
 def test_a_blank_picture(tmp_path: Path) -> None:

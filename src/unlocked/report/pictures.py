@@ -88,7 +88,7 @@ def encoded(image: Image.Image) -> str:
 
 
 def cuts(grey: NDArray[np.uint8]) -> tuple[list[int], int]:
-    """Return the columns at which to cut between panels, and the row below the panels' labels.
+    """Return the columns at which to cut between panels, and the row below the panels' labels and own legends.
 
     Panels can be separated if the columns between them are empty down to that row, and if each has its own axis labels.
     If some panels share an axis, the figure is not cut: there are no columns, and the row is the figure's height.
@@ -109,7 +109,16 @@ def cuts(grey: NDArray[np.uint8]) -> tuple[list[int], int]:
         if not ink[:axis, column : right - TICK].any():
             return [], height
         found.append(column)
-    return found, row if found else height
+    return found, row if found and not own_legends(ink[row:].max(axis=0, initial=False), found, spans) else height
+
+
+def own_legends(drawn: NDArray[np.bool_], columns: list[int], spans: list[tuple[int, int]]) -> bool:
+    """Return whether each panel has its own legend: one that is centred below its x axis and that no cut crosses."""
+    for (left, right), span in zip(pairwise([0, *columns, len(drawn)]), spans, strict=True):
+        ends = edges(drawn[left:right])
+        if drawn[left] or not ends or abs(left + (ends[0] + ends[-1]) / 2 - sum(span) / 2) > TICK:
+            return False
+    return True
 
 
 def edges(there: NDArray[np.bool_]) -> list[int]:
