@@ -169,6 +169,14 @@ def test_elsewhere_the_spread_over_seeds_decides(
         assert text.splitlines()[1].startswith(f"here: {first['processor'][0]} ({named}), threads 1, python")
 
 
+def test_a_run_without_final_values_is_undecided(path: Path, tmp_path: Path) -> None:
+    """Some studies have neither accuracy nor loss. However many seeds they have, nothing shows that they agree."""
+    first = pd.read_csv(path).iloc[:1].assign(**dict.fromkeys(runs.METRICS))
+    pd.concat(first.assign(run=f"s{k}") for k in range(5)).to_csv(tmp_path / "runs.csv", index=False)
+    text = runs.compare(first.assign(run="s0", generation="another", history="0" * 16), tmp_path / "runs.csv")
+    assert "s0: undecided, as its history is not the same and the table has no final values of it" in text
+
+
 def test_two_runs_that_diverged_agree(path: Path, tmp_path: Path) -> None:
     """Their last values say nothing, so they are not compared."""
     first = pd.read_csv(path).iloc[:1].assign(status="diverged")

@@ -103,7 +103,8 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
 
     `same` means bit-identical, `agrees` within the spread over seeds or diverged both times, and `differs` beyond the
     spread, diverged only once, or not identical although machine and versions are the same. `undecided` means that the
-    table has too few completed seeds for a spread. Raises `DataError` if the table contains none of the runs.
+    table has too few completed seeds for a spread, or no final values of the run. Raises `DataError` if the table
+    contains none of the runs.
 
     `records` are those of the runs. A record of release 0.1.0 is also found in a table of that release, where its run
     has another id.
@@ -166,6 +167,8 @@ def judged(row: pd.Series, known: pd.DataFrame, level: float) -> tuple[str, str]
         return "agrees", ", as both diverged"
     if row["status"] != then["status"]:
         return "differs", f", as it {then['status']} there and {row['status']} here: {changes}"
+    if not shown:
+        return "undecided", ", as its history is not the same and the table has no final values of it"
     seeds = known[(known["group"] == then["group"]) & (known["status"] == "completed")]
     if len(seeds) < FEWEST:
         return "undecided", f", with the spread of only {plural(len(seeds), 'seed')}: {changes}"
