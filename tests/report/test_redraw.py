@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -13,15 +14,15 @@ from fakes import fake_sources
 from unlocked.artifact import build as builds
 from unlocked.artifact import workflow
 from unlocked.artifact.plan import Plan
-from unlocked.artifact.shipped import pack
+from unlocked.artifact.shipped import pack, read
 from unlocked.errors import DataError
 from unlocked.report import redraw, runs
 from unlocked.report.sources import FIGURES
 
-SHIPPED = (  # figures: curves, whose older files lack the number of diverged runs, and a grid; tables
-    "acid_figure_1",
+WITHOUT_HISTORIES = (  # figures: curves, whose older files lack the number of diverged runs, and a grid; tables
+    "acid_disagreement",
     "acid_learning_rate",
-    "acid_table_4",
+    "acid_networks",
     "acid_table_3",
     "claims_verdicts",
 )
@@ -32,7 +33,7 @@ def plan() -> Plan:
     return Plan("reduced", (), {"reuse": "shipped"})
 
 
-@pytest.mark.parametrize("name", SHIPPED)
+@pytest.mark.parametrize("name", WITHOUT_HISTORIES)
 def test_numbers_stay(name: str, plan: Plan, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """All files of an item are written, with exactly the numbers that were shipped and with today's caption."""
     item = plan.item(name)
@@ -42,6 +43,18 @@ def test_numbers_stay(name: str, plan: Plan, tmp_path: Path, capsys: pytest.Capt
     assert files["csv"].read_bytes() == known.read_bytes()
     assert not capsys.readouterr().err
     assert json.loads(files["json"].read_text())["caption"].startswith(plan.caption(item))
+
+
+def test_shipped_histories_give_the_shipped_numbers(plan: Plan, tmp_path: Path) -> None:
+    """The manual lists the items whose histories are all shipped. Computed from them, their CSV files do not change."""
+    known = {line["summary"]["run_id"] for line, _ in read(FIGURES / "reduced" / "runs.zip")}
+    complete = {name for name, item in plan.items.items() if item.runs and known.issuperset(item.runs)}
+    manual = (FIGURES.parent / "docs" / "tracking.md").read_text()
+    rows = re.findall(r"(?m)^\| `(\w+_)…` \|(.*)", manual)
+    assert {prefix + name for prefix, names in rows for name in re.findall(r"`(\w+)`", names)} == complete
+    for name in sorted(complete):
+        (made,) = (path for path in redraw.build(plan.item(name), plan, tmp_path, tmp_path) if path.suffix == ".csv")
+        assert made.read_bytes() == (FIGURES / made.relative_to(tmp_path)).read_bytes(), name
 
 
 def test_numbers_that_todays_figure_cannot_be_drawn_from(

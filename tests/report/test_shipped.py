@@ -12,12 +12,13 @@ import pytest
 
 from fakes import fake_sources
 from unlocked import cli
+from unlocked.artifact import shipped
 from unlocked.artifact.config import ROOT
 from unlocked.artifact.plan import Plan
 from unlocked.artifact.record import folder_of
 from unlocked.errors import DataError
 from unlocked.report import page, runs
-from unlocked.report.sources import Sources, show
+from unlocked.report.sources import Sources, read_runs, show
 
 FIGURES = ROOT / "paper_figures"
 TABLE = pd.read_csv(FIGURES / "reduced" / "runs.csv")
@@ -63,6 +64,15 @@ def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Pat
     known = pd.read_csv(FIGURES / "reduced" / "claims" / "verdicts.csv")
     assert [row["verdict"] for row in json.loads(printed.out)] == known["verdict"].tolist()
     assert "shipped with this version" in printed.err
+
+
+@pytest.mark.parametrize("scale", ["reduced", "photographs"])
+def test_shipped_histories_are_those_of_the_table(scale: str) -> None:
+    """A history that was rounded differently would give curves that do not match the tables and verdicts."""
+    packed = shipped.read(FIGURES / scale / "runs.zip")
+    digests = {line["summary"]["run_id"]: runs.digest(history) for line, history in packed}
+    assert digests
+    assert digests == read_runs(FIGURES / scale / "runs.csv")["history"][[*digests]].to_dict()
 
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:

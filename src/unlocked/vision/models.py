@@ -153,7 +153,7 @@ class Shortcut(nn.Sequential):
     This works around an error in oneDNN 3.12: for such a convolution in channels-last format, it writes the weight
     gradient beyond the end of its buffer if there are fewer channels than a vector register holds. With so few
     channels, the pixels that the stride would skip are therefore removed first, and the convolution has stride 1. The
-    result is the same.
+    result is the same up to rounding.
     """
 
     def __init__(self, inputs: int, outputs: int, stride: int, normalisation: nn.Module) -> None:
