@@ -138,6 +138,17 @@ def test_the_first_table_is_of_the_papers_net() -> None:
     }
 
 
+def test_rows_are_quoted_under_their_older_names(tmp_path: Path) -> None:
+    """The table of accuracies with BatchNorm is also read if its rows have the names of older versions."""
+    older = tmp_path / "reduced" / docs.WITH_OWN_RATES
+    older.parent.mkdir(parents=True)
+    rows = ["AR-SGD", "baseline, 1 com/∇", "baseline, 2 com/∇", "A²CiD², c = 1"]
+    lines = [f'"{row}",64,0.{digit},0.01' for digit, row in enumerate(rows, 1)]
+    older.write_text("\n".join(["row,workers,average,average_deviation", *lines]), encoding="utf-8")
+    table = docs.with_own_rates(Sources(Plan("reduced"), tmp_path, tmp_path))
+    assert re.findall(r"(\S+) ± 1.0", table.replace("|", " ")) == ["10.0", "20.0", "30.0", "40.0"]
+
+
 def test_what_is_stale_is_found(tmp_path: Path) -> None:
     """After a change of the verdicts, the pages that show them, the checksums and the picture are reported as stale."""
     sources = Sources(Plan("reduced"), ROOT / "results", ROOT / "paper_figures")

@@ -21,8 +21,8 @@ from unlocked.report.sources import FIGURES
 
 WITHOUT_HISTORIES = (  # figures: curves, whose older files lack the number of diverged runs, and a grid; tables
     "acid_disagreement",
+    "acid_heterogeneous_data",
     "acid_learning_rate",
-    "acid_networks",
     "acid_table_3",
     "claims_verdicts",
 )
@@ -115,9 +115,9 @@ def test_of_a_scale_that_is_not_complete_what_was_shipped() -> None:
 @pytest.mark.parametrize("change", ["acid.largest=16", "seeds=[0]"])
 def test_other_settings_do_not_get_the_shipped_numbers(tmp_path: Path, change: str) -> None:
     """If settings differ from those of the shipped numbers, an error is raised, because the caption would be wrong."""
-    plan = Plan("reduced", [change], {"reuse": "shipped"}, ["acid_networks"])
+    plan = Plan("reduced", [change], {"reuse": "shipped"}, ["acid_heterogeneous_data"])
     with pytest.raises(DataError, match="runs that its numbers are from: undo them, or train without reuse=shipped"):
-        redraw.build(plan.item("acid_networks"), plan, tmp_path, tmp_path)
+        redraw.build(plan.item("acid_heterogeneous_data"), plan, tmp_path, tmp_path)
 
 
 def test_what_was_not_shipped(tmp_path: Path) -> None:

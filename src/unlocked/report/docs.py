@@ -92,7 +92,7 @@ def with_own_rates(sources: Sources) -> str:
     """Return test accuracies on the largest ring, with each method at its own learning rate."""
     ring = sources.table(WITH_OWN_RATES)
     workers = ring["workers"].max()
-    largest = ring[ring["workers"] == workers].set_index("row")
+    largest = ring[ring["workers"] == workers].set_index("row").rename(index=RENAMED)
     rows = [(label, spread(largest.loc[row], "average")) for label, (row, _, _) in ON_THE_RING.items()]
     return markdown([f"ResNet-18, ring of {workers} workers", "test accuracy (%)"], rows)
 
@@ -241,9 +241,14 @@ BY_DATA = "acid/learning_rate_conditions.csv"
 QUOTED = ("claims/verdicts.csv", "runs.csv", "acid/figure_1.csv", BY_DATA)  # quoted from the scale `photographs`
 ON_THE_RING: Mapping[str, tuple[str, str, float | None]] = {  # label: row in WITH_OWN_RATES, method, rate
     "all-reduce": ("AR-SGD", "allreduce", None),
-    "asynchronous baseline": ("baseline, 1 com/∇", "baseline", 1.0),
-    "the same, twice the communication": ("baseline, 2 com/∇", "baseline", 2.0),
-    "A²CiD²": ("A²CiD², c = 1", "acid", 1.0),
+    "asynchronous baseline": ("async. baseline", "baseline", 1.0),
+    "the same, twice the communication": ("async. baseline, twice the communication", "baseline", 2.0),
+    "A²CiD²": ("A²CiD²", "acid", 1.0),
+}
+RENAMED = {  # rows of WITH_OWN_RATES in the files of older versions, and their names today
+    "baseline, 1 com/∇": "async. baseline",
+    "baseline, 2 com/∇": "async. baseline, twice the communication",
+    "A²CiD², c = 1": "A²CiD²",
 }
 IN_BLOCKS: Mapping[str, Mapping[str, object]] = {  # label: settings of the runs
     "backpropagation": {"guess": "global"},
