@@ -20,6 +20,8 @@ from unlocked.artifact.plan import Plan
 from unlocked.artifact.record import Record, frames
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture
+from unlocked.papers.acid.comparisons import EARLIER
+from unlocked.papers.acid.methods import named
 from unlocked.papers.forward_gradient import tables
 from unlocked.report import claims, costs, overview
 from unlocked.report.runs import group
@@ -92,8 +94,8 @@ def with_own_rates(sources: Sources) -> str:
     """Return test accuracies on the largest ring, with each method at its own learning rate."""
     ring = sources.table(WITH_OWN_RATES)
     workers = ring["workers"].max()
-    largest = ring[ring["workers"] == workers].set_index("row").rename(index=RENAMED)
-    rows = [(label, spread(largest.loc[row], "average")) for label, (row, _, _) in ON_THE_RING.items()]
+    largest = ring[ring["workers"] == workers].set_index("row").rename(index=EARLIER)
+    rows = [(label, spread(largest.loc[named(*method)], "average")) for label, method in ON_THE_RING.items()]
     return markdown([f"ResNet-18, ring of {workers} workers", "test accuracy (%)"], rows)
 
 
@@ -138,7 +140,7 @@ def finished(sources: Sources, *items: str) -> list[Record]:
 def by_method(sources: Sources, item: str = "acid_batch_norm") -> dict[str, pd.DataFrame]:
     """Return an item's finished ResNet-18 runs on the ring, keyed by method in the order of `ON_THE_RING`."""
     known = frames(finished(sources, item))
-    runs = {label: known.select(method=method, rate=rate).runs for label, (_, method, rate) in ON_THE_RING.items()}
+    runs = {label: known.select(method=method, rate=rate).runs for label, (method, rate) in ON_THE_RING.items()}
     return {label: own for label, own in runs.items() if len(own)}
 
 
@@ -181,7 +183,7 @@ def by_rate(sources: Sources) -> str:
     """Return accuracies of ResNet-18, a row per method and a column per learning rate."""
     known, rows = frames(finished(sources, "acid_learning_rate")), []
     rates = sorted(known.values("optim.lr"))
-    for label, (_, method, rate) in ON_THE_RING.items():
+    for label, (method, rate) in ON_THE_RING.items():
         own = known.select(method=method, rate=rate)
         rows.append([label, *(over_seeds(own.select(optim__lr=each).column("test_accuracy")) for each in rates)])
     header = "ResNet-18, average of all workers (%), by learning rate"
@@ -239,16 +241,11 @@ IMAGENET = "200 classes of ImageNet"
 PHOTOGRAPHS = {"CIFAR-10": IN_8_BLOCKS, IMAGENET: "forward_gradient_accuracy_imagenet32"}
 BY_DATA = "acid/learning_rate_conditions.csv"
 QUOTED = ("claims/verdicts.csv", "runs.csv", "acid/figure_1.csv", BY_DATA)  # quoted from the scale `photographs`
-ON_THE_RING: Mapping[str, tuple[str, str, float | None]] = {  # label: row in WITH_OWN_RATES, method, rate
-    "all-reduce": ("AR-SGD", "allreduce", None),
-    "asynchronous baseline": ("async. baseline", "baseline", 1.0),
-    "the same, twice the communication": ("async. baseline, twice the communication", "baseline", 2.0),
-    "A²CiD²": ("A²CiD²", "acid", 1.0),
-}
-RENAMED = {  # rows of WITH_OWN_RATES in the files of older versions, and their names today
-    "baseline, 1 com/∇": "async. baseline",
-    "baseline, 2 com/∇": "async. baseline, twice the communication",
-    "A²CiD², c = 1": "A²CiD²",
+ON_THE_RING: Mapping[str, tuple[str, float | None]] = {  # label: method, rate
+    "all-reduce": ("allreduce", None),
+    "asynchronous baseline": ("baseline", 1.0),
+    "the same, twice the communication": ("baseline", 2.0),
+    "A²CiD²": ("acid", 1.0),
 }
 IN_BLOCKS: Mapping[str, Mapping[str, object]] = {  # label: settings of the runs
     "backpropagation": {"guess": "global"},
