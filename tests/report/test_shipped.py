@@ -75,6 +75,13 @@ def test_shipped_histories_are_those_of_the_table(scale: str) -> None:
     assert digests == read_runs(FIGURES / scale / "runs.csv")["history"][[*digests]].to_dict()
 
 
+@pytest.mark.parametrize("scale", ["reduced", "photographs"])
+def test_every_shipped_run_has_a_history(scale: str, tmp_path: Path) -> None:
+    own = Sources(Plan(scale), tmp_path, FIGURES)
+    with_history = {name for name, one in own.mirrored.items() if len(one.history)}
+    assert with_history == {*read_runs(own.table_of_runs).index}
+
+
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:
     with pytest.raises(DataError, match="stays as it is"):
         runs.write(sources, FIGURES / "reduced" / "runs.csv")
