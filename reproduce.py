@@ -170,10 +170,10 @@ def main():
     module, *arguments = command(sys.argv[1:])
     make_environment()
     os.chdir(ROOT)
-    from unlocked.artifact import files
+    from unlocked._utils import paths
 
-    files.find_home()
-    if module == "snakemake" and (line := files.closed(arguments)):
+    paths.find_home()
+    if module == "snakemake" and (line := paths.closed(arguments)):
         fail(line)
     # so that the environment's snakemake, wandb and unlocked are found first
     os.environ["PATH"] = f"{PYTHON.parent}{os.pathsep}{os.environ.get('PATH', '')}"

@@ -14,7 +14,7 @@ CARRIED = (
 
 
 class BuildWithFiles(build_py):
-    """Build step that adds the files `CARRIED`, which `unlocked.artifact.files` then finds in the installed package.
+    """Build step that adds the files `CARRIED`, which `unlocked._utils.paths` then finds in the installed package.
 
     An editable installation does not need them, because it reads the files of the checkout.
     """

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from unlocked import cli
+from unlocked._utils.units import human_time
 from unlocked.artifact import record, settings_docs
 from unlocked.artifact.config import ROOT
 from unlocked.artifact.plan import Plan
 from unlocked.papers import PAPERS
 from unlocked.settings import names
-from unlocked.units import human_time
 
 FEW = ["--set", "seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=1"]
 

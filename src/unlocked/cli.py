@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from unlocked import __version__
-from unlocked.artifact import files
+from unlocked._utils import paths
+from unlocked._utils.units import human_time
 from unlocked.artifact.outcome import outcome
 from unlocked.errors import DataError, SettingError, choose
-from unlocked.units import human_time
 
 if TYPE_CHECKING:
     from unlocked.artifact.plan import Plan
@@ -91,7 +91,7 @@ def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = Non
 def note_kept(sources: Sources, path: Path) -> bool:
     """Return whether `path`, a file of earlier results, exists. If so, print that it is used instead of run records."""
     if path.is_file():
-        from unlocked.console import say
+        from unlocked._utils.console import say
         from unlocked.report.sources import origin
 
         say(f"no recorded runs in {sources.results}; using {path} ({origin(path)}, {len(sources.runs.runs)} runs)")
@@ -175,11 +175,11 @@ def wanted_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
 def train(arguments: argparse.Namespace) -> None:
     """Train runs described in config files, or runs of the plan."""
     runs, items = wanted_runs(arguments)
-    from unlocked import places
+    from unlocked import launcher
     from unlocked.artifact.train import train
 
     done = train(runs, arguments.results, items, arguments.again)
-    if (here := places.place()) is not None and here.rank:
+    if (here := launcher.place()) is not None and here.rank:
         return  # only rank 0 reports
     print(f"{len(done)} of {len(runs)} runs trained, {len(runs) - len(done)} already there")
     if arguments.index is not None:
@@ -192,7 +192,7 @@ def reproduce(arguments: argparse.Namespace) -> None:
     """Build tables and figures, e.g. acid_figure_1, training what they need. `reproduce --help` lists them."""
     from unlocked.artifact import targets
 
-    targets.build(arguments.words, files.ROOT)
+    targets.build(arguments.words, paths.ROOT)
 
 
 def item(arguments: argparse.Namespace) -> int:
@@ -334,7 +334,7 @@ def settings(arguments: argparse.Namespace) -> None:
     from unlocked.items.output import write_text
 
     page = settings_docs.page()
-    print(write_text(files.own(settings_docs.PAGE), page) if arguments.write else page)
+    print(write_text(paths.own(settings_docs.PAGE), page) if arguments.write else page)
 
 
 PLANNED = "--scale --set --runtime"
@@ -394,9 +394,9 @@ def parser() -> argparse.ArgumentParser:
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
     if arguments is None:  # called as a program
-        files.use_utf8()
+        paths.use_utf8()
     parsed = parser().parse_args(arguments)
-    files.find_home()
+    paths.find_home()
     if arguments is None and parsed.action is train:  # a program that calls `main` keeps its allocator as it is
         from unlocked.artifact import allocator
 

@@ -17,8 +17,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
-from unlocked import cache
-from unlocked.atomic import atomically
+from unlocked._utils import cache
+from unlocked._utils.atomic import atomically
 
 T = TypeVar("T")
 

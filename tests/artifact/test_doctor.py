@@ -44,11 +44,11 @@ def test_what_is_unusual_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     """There is one line for each unusual condition that holds on this machine, and none for the others."""
     monkeypatch.setattr(doctor, "SHARED", tmp_path)
     monkeypatch.setattr(doctor.shutil, "disk_usage", lambda _: SimpleNamespace(total=64e6))
-    monkeypatch.setattr(doctor.files, "SOURCE", tmp_path)
+    monkeypatch.setattr(doctor.paths, "SOURCE", tmp_path)
     monkeypatch.setattr(doctor.source, "git", lambda *_: None)
     monkeypatch.setattr(doctor.os, "getuid", lambda: -1)
     monkeypatch.setattr(doctor.os, "access", lambda *_: False)
-    monkeypatch.setenv("HOME", str(tmp_path / doctor.files.HOME))
+    monkeypatch.setenv("HOME", str(tmp_path / doctor.paths.HOME))
     monkeypatch.setenv("RANK", "1")
     monkeypatch.setenv("WORLD_SIZE", "4")
     found = {one.topic: str(one) for one in doctor.surroundings()}
@@ -57,7 +57,7 @@ def test_what_is_unusual_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert "64 MB" in found["shared memory"]
     monkeypatch.undo()
     monkeypatch.setattr(doctor, "SHARED", tmp_path / "none")
-    monkeypatch.setattr(doctor.files, "SOURCE", None)
+    monkeypatch.setattr(doctor.paths, "SOURCE", None)
     assert "ranks" not in {one.topic for one in doctor.surroundings()}
 
 

@@ -9,11 +9,11 @@ from types import SimpleNamespace
 import pytest
 from test_calls import workflow
 
+from unlocked._utils.units import human_time
 from unlocked.artifact import progress, terminal, warm
 from unlocked.artifact.calls import AGAIN, Call
 from unlocked.artifact.plan import Plan
 from unlocked.artifact.progress import Brief, Progress, Speed, what_to_open
-from unlocked.units import human_time
 
 
 @pytest.fixture(scope="module")

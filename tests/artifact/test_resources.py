@@ -90,7 +90,7 @@ def test_what_a_machine_has_is_not_refused(tiny_run: Any, monkeypatch: pytest.Mo
         for run in Plan(scale).runs.values():
             train.check_machine(run)
     run = tiny_run({"engine": "processes", "workers": 100})
-    monkeypatch.setattr(train.places, "place", lambda: object())
+    monkeypatch.setattr(train.launcher, "place", lambda: object())
     train.check_machine(run)
 
 

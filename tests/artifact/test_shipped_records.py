@@ -7,7 +7,8 @@ import pytest
 from test_record import history, summary
 
 from comparison import assert_same_record
-from unlocked.artifact import files, record, shipped
+from unlocked._utils import paths
+from unlocked.artifact import record, shipped
 from unlocked.errors import DataError
 
 
@@ -57,7 +58,7 @@ def test_the_folder_and_account_of_the_author_are_not_passed_on(packed, tmp_path
 
 @pytest.mark.parametrize("name", ["reduced/runs.zip", "photographs/runs.zip", "retrained/reduced.zip"])
 def test_shipped_runs_read_their_data_from_the_default_folder(name):
-    assert {line["settings"]["runtime"]["data_root"] for line, _ in shipped.read(files.FIGURES / name)} == {"data"}
+    assert {line["settings"]["runtime"]["data_root"] for line, _ in shipped.read(paths.FIGURES / name)} == {"data"}
 
 
 def test_a_file_that_cannot_be_read_is_named(packed, tmp_path):

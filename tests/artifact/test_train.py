@@ -127,7 +127,7 @@ def test_a_run_in_one_process_is_refused_under_torchrun(
     tiny_run: MakeRun, results: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without the error, every process that torchrun starts would train the run."""
-    monkeypatch.setattr(train.places, "place", lambda: SimpleNamespace(rank=0, size=2))
+    monkeypatch.setattr(train.launcher, "place", lambda: SimpleNamespace(rank=0, size=2))
     with pytest.raises(SettingError, match="computes in one process"):
         train.train([tiny_run()], results)
     assert not results.exists()

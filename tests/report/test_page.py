@@ -16,6 +16,7 @@ import pytest
 
 from fakes import BUILT, SMALL, fake_sources
 from unlocked import cli
+from unlocked._utils.units import human_bytes, plural
 from unlocked.artifact.mirror import group_of
 from unlocked.artifact.plan import CLAIMS, Plan
 from unlocked.errors import DataError
@@ -24,7 +25,6 @@ from unlocked.report import claims
 from unlocked.report import page as report
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.settings import flatten
-from unlocked.units import human_bytes, plural
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 

@@ -22,16 +22,17 @@ import yaml
 from omegaconf import DictConfig, OmegaConf
 from omegaconf.errors import OmegaConfBaseException
 
-from unlocked.artifact import files, formats, pilot
+from unlocked._utils import paths
+from unlocked._utils.console import say
+from unlocked.artifact import formats, pilot
 from unlocked.artifact.pilot import Cell
-from unlocked.console import say
 from unlocked.errors import IdleSetting, SettingError, choose, one_line
 from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Paper, PaperScale, Run
 from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting
 
-ROOT = files.ROOT
+ROOT = paths.ROOT
 CONFIGS = ROOT / "configs"
 SCALES = ("quick", "reduced", "photographs", "gpu", "paper")  # shipped scales, in the order in which they are shown
 LAST = re.compile(r"\$\{([\w.]+)\[-1\]\}")  # ${scale.acid.workers[-1]}, which OmegaConf before 2.4 cannot resolve
@@ -189,7 +190,7 @@ class Scale:
         cells = [cell for own in self.cells.values() for cell in own]
         if not (missing := [cell for cell in cells if cell.choice is None or not cell.choice.settled]):
             return ""
-        call = f"{files.PROGRAM} pilot --config scale={self.name}"
+        call = f"{paths.PROGRAM} pilot --config scale={self.name}"
         return f"{len(missing)} of {len(cells)} learning rates of scale {self.name} are not chosen yet: {call}"
 
     def about_paper(self, paper: str) -> str:
@@ -217,7 +218,7 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
     values.pop("scale", None)
     if idle:
         say(f"scale {name}: these settings have had no effect since 0.2.0: {', '.join(idle)}")
-    choices = files.found(pilot_file(name))
+    choices = paths.found(pilot_file(name))
     chosen = formats.opened(read_yaml(choices), choices) if choices.is_file() else {}
     papers, cells = {}, {}
     for key, paper in PAPERS.items():

@@ -24,15 +24,16 @@ import pandas as pd
 import psutil
 import torch
 
-from unlocked import places, source
-from unlocked.artifact import files, gpus
+from unlocked import launcher, source
+from unlocked._utils import paths
+from unlocked._utils.units import human_bytes, human_time
+from unlocked.artifact import gpus
 from unlocked.artifact.config import ROOT, SCALES
 from unlocked.artifact.folders import existing_part
 from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError, one_line
 from unlocked.papers import PAPERS
 from unlocked.papers.run import OVERHEAD
-from unlocked.units import human_bytes, human_time
 from unlocked.vision import data, models
 
 CLUSTER = "snakemake-executor-plugin-slurm"
@@ -110,19 +111,19 @@ def _gpu_problem(index: int) -> str:
 
 def surroundings() -> Iterator[Finding]:
     """Report unusual properties of this machine's setup, and their consequences."""
-    if str(files.HOME) in os.environ.get("HOME", "") + os.environ.get("XDG_CACHE_HOME", ""):
-        yield Finding("home", "none that can be written", f"caches go to {files.HOME} in the current folder; set HOME")
+    if str(paths.HOME) in os.environ.get("HOME", "") + os.environ.get("XDG_CACHE_HOME", ""):
+        yield Finding("home", "none that can be written", f"caches go to {paths.HOME} in the current folder; set HOME")
     if SHARED.is_dir() and (size := shutil.disk_usage(SHARED).total) < SHARED_GB * 1e9:
         advice = "runs of processes share their images there: docker run --shm-size=8g, or mount it larger"
         yield Finding("shared memory", f"{human_bytes(size)} in {SHARED}", advice)
-    if files.SOURCE is not None and not os.access(files.SOURCE, os.W_OK):
+    if paths.SOURCE is not None and not os.access(paths.SOURCE, os.W_OK):
         yield Finding("checkout", "cannot be written", f"call {sys.prefix}/bin/unlocked in a folder of yours")
-    if files.SOURCE is not None and files.SOURCE.stat().st_uid != os.getuid():
-        advice = f"git asks you for `git config --global --add safe.directory {files.SOURCE}`"
+    if paths.SOURCE is not None and paths.SOURCE.stat().st_uid != os.getuid():
+        advice = f"git asks you for `git config --global --add safe.directory {paths.SOURCE}`"
         yield Finding("owner", "the checkout belongs to another user", advice)
-    if files.SOURCE is not None and source.git("rev-parse", "HEAD") is None:
+    if paths.SOURCE is not None and source.git("rev-parse", "HEAD") is None:
         yield Finding("commit", "the code is in no repository of its own", "records name no commit: git clone it")
-    if (here := places.place()) is not None:
+    if (here := launcher.place()) is not None:
         advice = "trainings wait for the others: to train alone, unset RANK, or start it without srun"
         yield Finding("ranks", f"this is process {here.rank} of {here.size}", advice)
 

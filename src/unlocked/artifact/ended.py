@@ -9,7 +9,7 @@ from __future__ import annotations
 import signal
 import sys
 
-from unlocked.console import say
+from unlocked._utils.console import say
 
 ANSWERED = {signal.SIGINT, signal.SIGTERM}  # for these, the training saves a checkpoint and prints a message itself
 

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import IO, Any
 
 from unlocked import older_code
+from unlocked._utils.console import say
 from unlocked.artifact import config, formats
-from unlocked.console import say
 from unlocked.errors import DataError, StorageError, named
 from unlocked.papers.run import Run
 

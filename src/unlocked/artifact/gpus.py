@@ -10,9 +10,9 @@ import re
 
 import torch
 
+from unlocked._utils.units import plural
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
-from unlocked.units import plural
 
 DRIVERS = {"11": 450, "12": 525, "13": 580}  # oldest NVIDIA driver for each major version of CUDA
 OTHER_TORCH = "install a torch built for it (docs/install.md)"

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any
 import torch
 
 from unlocked import older_code
+from unlocked._utils.console import say
+from unlocked._utils.units import human_time
 from unlocked.artifact import folders, formats, record
 from unlocked.artifact.tracking import Recorder
-from unlocked.console import say
 from unlocked.errors import Interrupted, named
 from unlocked.papers.base import Training
-from unlocked.units import human_time
 
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset

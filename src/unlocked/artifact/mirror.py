@@ -27,9 +27,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from unlocked._utils.console import say
 from unlocked.artifact.folders import unsealed
 from unlocked.artifact.record import Record, partial, provenance
-from unlocked.console import say
 from unlocked.errors import choose, one_line
 from unlocked.papers.run import Run, Runtime
 

@@ -9,7 +9,7 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
-from unlocked.artifact import files
+from unlocked._utils import paths
 from unlocked.errors import DataError, Interrupted, MachineError, SettingError, StorageError, named, storage_error
 
 PLAIN = (SettingError, DataError, MachineError, StorageError)  # errors whose messages say what to do
@@ -39,7 +39,7 @@ def told(error: Exception, parsed: argparse.Namespace) -> tuple[int, str]:
     if isinstance(error, Interrupted):
         return 128 + error.number, f"{error}; a checkpoint is kept and the next call continues"
     place = next(filter(None, (getattr(parsed, name, None) for name in ("index", "out", "figures"))), Path.cwd())
-    if line := files.absent(error) or str((error if isinstance(error, PLAIN) else storage_error(error, place)) or ""):
+    if line := paths.absent(error) or str((error if isinstance(error, PLAIN) else storage_error(error, place)) or ""):
         return 2, line
     traceback.print_exc()
     return 1, named(error)

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from unlocked import fingerprint
+from unlocked._utils.console import say
 from unlocked.artifact import captions, config, pilot, published
 from unlocked.artifact.config import CONFIGS, Bases, Scale, read_yaml, runtime_names
-from unlocked.console import say
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS

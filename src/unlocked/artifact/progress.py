@@ -15,13 +15,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from unlocked._utils.console import say
+from unlocked._utils.paths import PROGRAM
+from unlocked._utils.units import human_time, plural
 from unlocked.artifact.calls import Call
-from unlocked.artifact.files import PROGRAM
 from unlocked.artifact.terminal import STATUS
 from unlocked.artifact.terminal import TERMINAL as TERMINAL
 from unlocked.artifact.terminal import Brief as Brief
-from unlocked.console import say
-from unlocked.units import human_time, plural
 
 EVERY = 30.0  # least seconds between two lines of a log; later a tenth of the time so far, so that days take few lines
 TICK = 1.0  # seconds between two looks at the jobs

@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from unlocked import fingerprint
-from unlocked.artifact import formats, spreadsheets
+from unlocked._utils import csv_reader
+from unlocked.artifact import formats
 from unlocked.artifact.config import CONFIGS, read_yaml
 from unlocked.errors import DataError, choose
 from unlocked.items.cell import TableCell
@@ -42,7 +43,7 @@ def read_cells(paper: str) -> tuple[TableCell, ...]:
 @functools.lru_cache(maxsize=8)
 def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
     cells = []
-    for number, row in spreadsheets.read(path, "published cells", CELL_COLUMNS, ("value", "deviation", "runs")):
+    for number, row in csv_reader.read(path, "published cells", CELL_COLUMNS, ("value", "deviation", "runs")):
         if not row["value"]:
             raise DataError(f"{path}, line {number}: has no value")
         settings = {name: _parse_setting(text) for name, text in row.items() if text and name not in CELL_COLUMNS}
@@ -77,7 +78,7 @@ def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
     times, so that a changed file is read again.
     """
     items, values = read_yaml(of), []
-    for number, cells in spreadsheets.read(path, "published values", COLUMNS, ("value", "deviation")):
+    for number, cells in csv_reader.read(path, "published values", COLUMNS, ("value", "deviation")):
         try:
             values.append(formats.renumber_value(path.stem, checked({name: cells[name] for name in COLUMNS}, items)))
         except ValueError as error:  # includes SettingError

@@ -28,10 +28,11 @@ import yaml
 from omegaconf import DictConfig, OmegaConf
 
 from unlocked import source
-from unlocked.artifact import config, files, folders, formats
+from unlocked._utils import paths
+from unlocked._utils.console import say
+from unlocked.artifact import config, folders, formats
 from unlocked.artifact.folders import current as current
 from unlocked.artifact.folders import folder_of as folder_of
-from unlocked.console import say
 from unlocked.errors import DataError
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
@@ -276,8 +277,8 @@ def provenance() -> dict[str, Any]:
 
 def described() -> str:
     """Return the commit of the code, with `-dirty` if files were changed since; empty outside a repository."""
-    if files.SOURCE is None:
-        return files.installed_commit() or ""
+    if paths.SOURCE is None:
+        return paths.installed_commit() or ""
     return (source.git("describe", "--always", "--abbrev=40", "--exclude=*", "--dirty") or b"").decode().strip()
 
 

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from unlocked._utils.units import human_bytes, human_time
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
-from unlocked.units import human_bytes, human_time
 
 MEMORY_MARGIN = 2.0  # factor on the estimate, which is accurate to a factor of about two
 TIME_MARGIN = 3.0

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from unlocked import fingerprint, older_code
+from unlocked._utils.units import human_time, plural
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
-from unlocked.units import human_time, plural
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from unlocked.artifact import files
+from unlocked._utils import paths
 
 USAGE = """unlocked reproduce [TARGET ...] [--config KEY=VALUE ...] [options of Snakemake]
 
@@ -66,7 +66,7 @@ def unknown(words: Sequence[str], root: Path) -> str | None:
     for word in asked_for(words, groups):
         if word not in names and word not in INNER:
             nearest = difflib.get_close_matches(word, names, n=3, cutoff=0.0)
-            return f"there is no target {word!r}: did you mean {', '.join(nearest)}? {files.PROGRAM} --help lists all"
+            return f"there is no target {word!r}: did you mean {', '.join(nearest)}? {paths.PROGRAM} --help lists all"
     return None
 
 
@@ -76,7 +76,7 @@ def elsewhere(words: Sequence[str]) -> bool:
     Then `--cores` must not be added: it would limit every job to the number of cores of this machine.
     """
     line = " ".join(words)
-    profiles = [folder / name for name in PROFILE.findall(line) for folder in (Path(), files.ROOT)]
+    profiles = [folder / name for name in PROFILE.findall(line) for folder in (Path(), paths.ROOT)]
     texts = [path.read_text(encoding="utf-8") for profile in profiles for path in profile.glob("config*.yaml")]
     return any(map(EXECUTOR.search, (line, *texts)))
 
@@ -114,7 +114,7 @@ def build(words: Sequence[str], root: Path) -> None:
     if {"-h", "--help"} & {*words}:
         print(f"{USAGE}\n{listed(root)}")
         return
-    if wrong := unknown(words, root) or files.closed(words):
+    if wrong := unknown(words, root) or paths.closed(words):
         sys.exit(f"unlocked: {wrong}")
     if importlib.util.find_spec("snakemake") is None:
         raise ModuleNotFoundError(name="snakemake")

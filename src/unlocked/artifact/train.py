@@ -19,18 +19,18 @@ from typing import Any
 
 import torch
 
-from unlocked import places
+from unlocked import launcher
+from unlocked._utils.console import say
+from unlocked._utils.units import human_time
 from unlocked.artifact import allocator, folders, gpus, loop, record, resources
 from unlocked.artifact.folders import locked
 from unlocked.artifact.mirror import mode_of, share_wandb
 from unlocked.artifact.record import folder_of
 from unlocked.artifact.tracking import Recorder, Stop
-from unlocked.console import say
 from unlocked.errors import Interrupted, SettingError, storage_error
 from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
 from unlocked.seeding import deterministic_kernels
-from unlocked.units import human_time
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 
@@ -72,7 +72,7 @@ def check_machine(run: Run) -> None:
 
     The GPUs that it uses must work. Unless `runtime.force` is set, threads, memory and time are checked, too.
     """
-    processes = 1 if places.place() else run.processes
+    processes = 1 if launcher.place() else run.processes
     if run.device != "cpu":
         gpus.refuse_unusable(run, processes)
     if not run.runtime.force:
@@ -172,7 +172,7 @@ def train(
     other.
     """
     runs = [run.of_data_there() for run in runs]
-    where = places.place()
+    where = launcher.place()
     for run in runs if again and not (where and where.rank) else ():
         folders.count_for(folder_of(results, run), "")
         record.kept(folder_of(results, run)).unlink(missing_ok=True)

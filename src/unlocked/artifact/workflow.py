@@ -20,14 +20,15 @@ from pathlib import Path
 from typing import Any
 
 from unlocked import fingerprint
-from unlocked.artifact import config, files, published, scheduler, targets, terminal
+from unlocked._utils import paths
+from unlocked._utils.console import say as say
+from unlocked.artifact import config, published, scheduler, targets, terminal
 from unlocked.artifact.calls import Call
 from unlocked.artifact.folders import existing_part, refuse_impossible
 from unlocked.artifact.plan import CLAIMS, Item, Plan
 from unlocked.artifact.progress import Progress as Progress
 from unlocked.artifact.progress import what_to_open as what_to_open
 from unlocked.artifact.resources import Resources, of_job
-from unlocked.console import say as say
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -197,7 +198,7 @@ def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
 
 def was_shipped(item: Item, scale: str) -> bool:
     """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
-    return files.found(item.stem(files.FIGURES, scale).with_suffix(".json")).is_file()
+    return paths.found(item.stem(paths.FIGURES, scale).with_suffix(".json")).is_file()
 
 
 def as_it_is(value: Any) -> Callable[[Any], Any]:

@@ -14,12 +14,12 @@ import pandas as pd
 from matplotlib.axes import Axes
 from matplotlib.lines import Line2D
 
+from unlocked._utils.units import plural
 from unlocked.items import style
 from unlocked.items.comparison import compare_cells
 from unlocked.items.context import Context
 from unlocked.items.output import Canvas
 from unlocked.items.table import Row
-from unlocked.units import plural
 from unlocked.vision.data import DATASETS
 
 FEWEST = 3  # cells for a rank correlation

@@ -8,10 +8,10 @@ from typing import Any
 
 import pandas as pd
 
+from unlocked._utils.units import human_bytes, human_time, plural
 from unlocked.items.cell import TableCell
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE
-from unlocked.units import human_bytes, human_time, plural
 from unlocked.vision.data import DATASETS
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pandas as pd
 
+from unlocked._utils.units import plural
 from unlocked.artifact import resources
 from unlocked.artifact.folders import folder_of, summary_of
 from unlocked.artifact.plan import Plan
@@ -20,7 +21,6 @@ from unlocked.errors import DataError
 from unlocked.items.table import NONE
 from unlocked.papers.run import Run
 from unlocked.report.sources import Sources
-from unlocked.units import plural
 from unlocked.vision.networks import NETWORKS
 
 TAKEN = ["s", "cpu_time", "max_rss"]  # benchmark columns: wall and CPU time in seconds, peak memory in MB

@@ -15,7 +15,8 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked.artifact import files
+from unlocked._utils import paths
+from unlocked._utils.units import plural
 from unlocked.artifact.plan import Plan
 from unlocked.artifact.record import Record, frames
 from unlocked.errors import DataError
@@ -26,9 +27,8 @@ from unlocked.papers.forward_gradient import tables
 from unlocked.report import claims, costs, overview
 from unlocked.report.runs import group
 from unlocked.report.sources import FIGURES, SUMS, Sources
-from unlocked.units import plural
 
-PICTURE = files.ROOT / "docs" / "overview.png"
+PICTURE = paths.ROOT / "docs" / "overview.png"
 
 
 def markdown(header: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
@@ -283,7 +283,7 @@ def pages(sources: Sources) -> dict[Path, str]:
     """Return the up-to-date text of every page with generated tables, and of the file of checksums."""
     texts = {SUMS: sums(sources)}
     for (name, mark), make in BLOCKS.items():
-        path = files.ROOT / name
+        path = paths.ROOT / name
         try:
             block = make(sources)
         except KeyError as error:
@@ -308,23 +308,23 @@ def sums(sources: Sources) -> str:
 
 def current(path: Path) -> str:
     """Return the present text of a page, or an empty string if the file does not exist."""
-    return files.found(path).read_text() if files.found(path).is_file() else ""
+    return paths.found(path).read_text() if paths.found(path).is_file() else ""
 
 
 def stale(sources: Sources) -> list[Path]:
     """Return the files that do not match the shipped results. The picture is one of them if any table has changed."""
     old = [path for path, text in pages(sources).items() if current(path) != text]
-    return old + [PICTURE] * (SUMS in old or not files.found(PICTURE).is_file())
+    return old + [PICTURE] * (SUMS in old or not paths.found(PICTURE).is_file())
 
 
 def write(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
     old, texts = stale(sources), pages(sources)
     for path in old:
-        files.own(path).parent.mkdir(parents=True, exist_ok=True)
+        paths.own(path).parent.mkdir(parents=True, exist_ok=True)
         if path == PICTURE:
             blocks = frames(finished(photographs(), IN_8_BLOCKS))
-            draw_picture(overview.drawn(sources, photographs(), blocks), "png", {}, files.own(path))
+            draw_picture(overview.drawn(sources, photographs(), blocks), "png", {}, paths.own(path))
         else:
-            files.own(path).write_text(texts[path])
-    return [*map(files.own, old)]
+            paths.own(path).write_text(texts[path])
+    return [*map(paths.own, old)]

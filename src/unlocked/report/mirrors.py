@@ -17,12 +17,12 @@ from pathlib import Path
 
 import psutil
 
+from unlocked._utils.console import say
+from unlocked._utils.units import plural
 from unlocked.artifact import mirror
 from unlocked.artifact.record import Record
-from unlocked.console import say
 from unlocked.errors import DataError
 from unlocked.report.sources import Sources
-from unlocked.units import plural
 
 WANDB = [sys.executable, "-m", "wandb"]
 PART = 200  # number of runs in one call of `wandb sync`, and between two lines of progress

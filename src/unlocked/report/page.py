@@ -14,6 +14,7 @@ from typing import Any
 
 import pandas as pd
 
+from unlocked._utils.units import human_bytes, human_time, plural
 from unlocked.artifact import config
 from unlocked.artifact.mirror import group_of
 from unlocked.artifact.plan import CLAIMS, Item, Plan
@@ -25,7 +26,6 @@ from unlocked.papers import PAPERS
 from unlocked.report import claims, pictures
 from unlocked.report.sources import Sources, origin_of, show
 from unlocked.settings import flatten
-from unlocked.units import human_bytes, human_time, plural
 
 MEDIA = {".png": "image/png", ".pdf": "application/pdf", ".csv": "text/csv;charset=utf-8", ".tex": "application/x-tex"}
 TEMPLATES = config.ROOT / "workflow" / "report"

@@ -13,7 +13,9 @@ import numpy as np
 import pandas as pd
 import yaml
 
-from unlocked.artifact import config, files, formats
+from unlocked._utils import paths
+from unlocked._utils.units import plural
+from unlocked.artifact import config, formats
 from unlocked.artifact.pilot import RULE, Cell
 from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError, SettingError
@@ -21,7 +23,6 @@ from unlocked.items.frames import Frames
 from unlocked.items.output import write_text
 from unlocked.items.table import NONE
 from unlocked.settings import plain
-from unlocked.units import plural
 
 HEAD = "# Written by `{program} pilot --config scale={scale}`.\n# {rule}\n"
 
@@ -81,9 +82,9 @@ def write(plan: Plan, frames: Frames) -> tuple[Path, str]:
         for paper, cells in plan.scale.cells.items()
         if cells
     }
-    head = HEAD.format(program=files.PROGRAM, scale=plan.scale.name, rule=RULE)
+    head = HEAD.format(program=paths.PROGRAM, scale=plan.scale.name, rule=RULE)
     text = head + yaml.safe_dump({"format": formats.FORMAT} | made, sort_keys=False, width=1000)
-    return write_text(files.own(config.pilot_file(plan.scale.name)), text), report(made)
+    return write_text(paths.own(config.pilot_file(plan.scale.name)), text), report(made)
 
 
 def refuse_without_runs(plan: Plan, frames: Frames) -> None:
@@ -94,7 +95,7 @@ def refuse_without_runs(plan: Plan, frames: Frames) -> None:
     if not (wanted := {*plan.runs_of_pilot}):
         raise SettingError("scale", plan.scale.name, "has no pilot: its runs have the rates that it names")
     if wanted.isdisjoint(frames.runs.index):
-        call = f"{files.PROGRAM} pilot --config scale={plan.scale.name}"
+        call = f"{paths.PROGRAM} pilot --config scale={plan.scale.name}"
         raise DataError(f"none of the {len(wanted)} runs that choose learning rates is recorded: {call}")
 
 

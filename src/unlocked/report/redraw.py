@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pandas as pd
 
+from unlocked._utils.console import say
 from unlocked.artifact import build as builds
 from unlocked.artifact import shipped
 from unlocked.artifact.plan import CLAIMS, Item, Plan
 from unlocked.artifact.record import Record, frames
-from unlocked.console import say
 from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.items.context import Context

@@ -17,6 +17,7 @@ from pathlib import Path
 import pandas as pd
 import scipy.stats
 
+from unlocked._utils.units import plural
 from unlocked.artifact import formats, shipped
 from unlocked.artifact.plan import Plan
 from unlocked.artifact.record import Record
@@ -25,7 +26,6 @@ from unlocked.items.output import atomically
 from unlocked.papers.run import Run
 from unlocked.report.inference import FEWEST, summarise
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
-from unlocked.units import plural
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
 MEASURED_TIME = ("seconds", "bytes")  # prefixes of metrics that measure the machine

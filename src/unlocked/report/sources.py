@@ -18,7 +18,8 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked.artifact import files, formats, record, shipped, spreadsheets
+from unlocked._utils import csv_reader, paths
+from unlocked.artifact import formats, record, shipped
 from unlocked.artifact.build import records_there
 from unlocked.artifact.config import SCALES, scale_names
 from unlocked.artifact.plan import CLAIMS, Item, Plan
@@ -33,7 +34,7 @@ from unlocked.vision.data import DATASETS
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
 LARGEST_DOWNLOAD = 300_000  # bytes; larger files are not embedded in the page
 SHIPPED, EARLIER = "shipped with this version", "built here earlier"
-FIGURES = files.FIGURES
+FIGURES = paths.FIGURES
 SUMS = FIGURES / "SHA256SUMS"  # checksums of the shipped tables, for `sha256sum -c`
 COLUMNS = (
     "paper", "status", "seed", "test_accuracy", "train_loss", "consensus_distance", "history", "gradients",
@@ -55,7 +56,7 @@ RENAMED = {
 def read_runs(path: Path) -> pd.DataFrame:
     """Read a table of runs, indexed by run. Digests remain text, even if they look like numbers."""
     needed = ["run", *(name for name in COLUMNS if name not in LATER)]
-    rows = [cells for _, cells in spreadsheets.read(path, "table of runs", needed, NUMBERS)]
+    rows = [cells for _, cells in csv_reader.read(path, "table of runs", needed, NUMBERS)]
     there = [name for name in ("run", *COLUMNS) if name in needed or (rows and name in rows[0])]
     kinds = {name: str for name in there if name not in (*NUMBERS, "modified")}
     text = pd.DataFrame(rows, columns=there).to_csv(index=False)
@@ -109,7 +110,7 @@ class Sources:
 
         An installed package finds its shipped file if none was built in the current folder.
         """
-        return files.found(FIGURES / path) if self.figures == files.own(FIGURES) else self.figures / path
+        return paths.found(FIGURES / path) if self.figures == paths.own(FIGURES) else self.figures / path
 
     @cached_property
     def records(self) -> list[record.Record]:  # finished runs, in the order of the plan
@@ -214,7 +215,7 @@ class Sources:
 
     def command(self, target: str) -> str:
         """Return the command line that builds a target with this scale, its changed settings and the device."""
-        words = [*files.PROGRAM.split(), target, "--config", f"scale={self.plan.scale.name}"]
+        words = [*paths.PROGRAM.split(), target, "--config", f"scale={self.plan.scale.name}"]
         words += [f"set={' '.join(self.plan.overrides)}"] * bool(self.plan.overrides)
         device = self.plan.runtime.get("device", "cpu")
         return shlex.join(words + [f"device={device}"] * (device != "cpu"))

@@ -22,6 +22,7 @@ import numpy as np
 import pandas as pd
 import scipy.stats
 
+from unlocked._utils.units import plural
 from unlocked.errors import SettingError, choose
 from unlocked.gossip import clock as clocks
 from unlocked.gossip import schedule as schedules
@@ -35,7 +36,6 @@ from unlocked.papers.run import Run
 from unlocked.registry import name_of
 from unlocked.report.inference import CONFIDENCE, Effect, Undefined, summarise
 from unlocked.settings import build, flatten
-from unlocked.units import plural
 
 SLACK = 1.02  # factor on the lowest loss that both of two runs reach
 ROUNDING = 1e-12  # least error of a fit: an exact power has none, by which a t test could not divide

@@ -19,8 +19,8 @@ from typing import TypeVar
 
 import numpy as np
 
-from unlocked import cache
-from unlocked.console import say
+from unlocked._utils import cache
+from unlocked._utils.console import say
 
 T = TypeVar("T")
 FOLDER = ".decoded"  # hidden, so that it is not mistaken for a class

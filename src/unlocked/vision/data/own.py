@@ -17,9 +17,9 @@ from pathlib import Path
 import numpy as np
 
 from unlocked import seeding
-from unlocked.console import say
+from unlocked._utils.console import say
+from unlocked._utils.units import plural
 from unlocked.errors import DataError
-from unlocked.units import plural
 from unlocked.vision.data import images, kept, viewer
 from unlocked.vision.data.layouts import Encoded, folders_in
 from unlocked.vision.data.own_layouts import Layout, advise, compose, find_layout

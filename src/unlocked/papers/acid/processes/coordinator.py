@@ -35,7 +35,7 @@ from dataclasses import dataclass
 from multiprocessing.process import BaseProcess
 from typing import Any
 
-from unlocked.console import say
+from unlocked._utils.console import say
 from unlocked.errors import MachineError
 from unlocked.gossip.distributed.hub import Hub
 from unlocked.gossip.distributed.wire import start_thread

@@ -24,11 +24,11 @@ from unlocked.errors import MachineError
 from unlocked.gossip.distributed import rendezvous
 from unlocked.gossip.distributed.rendezvous import START_SECONDS, Reception, farewell
 from unlocked.gossip.distributed.wire import GONE, Channel, shared_key
+from unlocked.launcher import Place
 from unlocked.papers.acid.processes.state import State
 from unlocked.papers.acid.processes.synchronous import Synchronous
 from unlocked.papers.acid.processes.worker import Worker
 from unlocked.papers.acid.settings import Gossip, ProcessRun, ProcessRuntime
-from unlocked.places import Place
 from unlocked.settings import inside
 from unlocked.vision.data import Dataset
 

@@ -15,7 +15,7 @@ import numpy as np
 import torch
 from torch.distributed import Store
 
-from unlocked import places
+from unlocked import launcher
 from unlocked.errors import SettingError
 from unlocked.gossip import topology
 from unlocked.gossip.distributed import rendezvous
@@ -37,7 +37,7 @@ class ProcessTraining:
 
     def __init__(self, run: ProcessRun, data: Dataset) -> None:
         self.run, self.data = run, data
-        where = places.place()
+        where = launcher.place()
         if where is not None and where.size != run.workers:
             raise SettingError("workers", run.workers, f"{where.size} processes were started: one per worker is needed")
         with inside("runtime"):

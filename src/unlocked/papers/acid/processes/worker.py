@@ -21,7 +21,7 @@ import networkx as nx
 import torch
 from torch import Tensor
 
-from unlocked.console import say
+from unlocked._utils.console import say
 from unlocked.errors import named
 from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging

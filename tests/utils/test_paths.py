@@ -10,20 +10,20 @@ import pytest
 
 import flow
 from unlocked import source
-from unlocked.artifact import files
+from unlocked._utils import paths
 
 
 def test_an_installed_package_is_not_written_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands write changed files to the current folder, where they take precedence over the installed ones."""
     carried = tmp_path / "site" / "configs" / "pilot" / "reduced.yaml"
-    monkeypatch.setattr(files, "CARRIED", tmp_path / "site")
+    monkeypatch.setattr(paths, "CARRIED", tmp_path / "site")
     monkeypatch.chdir(tmp_path)
-    assert files.found(carried) == carried
-    own = files.own(carried)
+    assert paths.found(carried) == carried
+    own = paths.own(carried)
     assert own == Path("configs/pilot/reduced.yaml")
     own.parent.mkdir(parents=True)
     own.touch()
-    assert files.found(carried) == own
+    assert paths.found(carried) == own
 
 
 def test_a_checkout_has_its_own_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -31,12 +31,12 @@ def test_a_checkout_has_its_own_files(tmp_path: Path, monkeypatch: pytest.Monkey
 
     Without either, the copies in the installed package are used.
     """
-    assert files.root() == files.ROOT == files.SOURCE
-    monkeypatch.setattr(files, "PACKAGE", tmp_path / "lib" / "python3" / "unlocked")
+    assert paths.root() == paths.ROOT == paths.SOURCE
+    monkeypatch.setattr(paths, "PACKAGE", tmp_path / "lib" / "python3" / "unlocked")
     monkeypatch.chdir(tmp_path)
-    assert files.root() == files.CARRIED
-    monkeypatch.chdir(files.ROOT / "docs")
-    assert files.root() == files.ROOT
+    assert paths.root() == paths.CARRIED
+    monkeypatch.chdir(paths.ROOT / "docs")
+    assert paths.root() == paths.ROOT
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,7 @@ def test_snakemake_says_what_is_missing(module: str, told: str, tmp_path: Path) 
     """Snakemake fails with one line on Windows, or in an environment that lacks a required package."""
     (tmp_path / f"{module}.py").write_text(f"raise ModuleNotFoundError(name={module!r})")
     environment = flow.environment(PYTHONPATH=str(tmp_path))
-    line = [sys.executable, "-m", "snakemake", "--cores", "1", "--snakefile", files.ROOT / "Snakefile", "-n"]
+    line = [sys.executable, "-m", "snakemake", "--cores", "1", "--snakefile", paths.ROOT / "Snakefile", "-n"]
     done = subprocess.run(line, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300)
     assert done.returncode
     assert told in done.stderr.splitlines()[-1]
@@ -88,7 +88,7 @@ def test_who_has_no_home_gets_one(
     monkeypatch.setattr("os.environ", environment)
     monkeypatch.setattr("os.access", lambda path, _: path == str(home) and mode == 0o700)
     monkeypatch.chdir(tmp_path)
-    files.find_home()
+    paths.find_home()
     own = {name for name, value in environment.items() if value == str(tmp_path / ".snakemake" / "home")}
     assert own == changed
     assert environment["USER"]
@@ -99,11 +99,11 @@ def test_a_folder_that_cannot_be_written_is_named_before_snakemake_starts(
 ) -> None:
     """With `--directory`, Snakemake works elsewhere and the current folder does not matter."""
     monkeypatch.chdir(tmp_path)
-    assert files.closed(["acid"]) is None
+    assert paths.closed(["acid"]) is None
     monkeypatch.setattr("os.access", lambda *_: False)
-    assert f"{tmp_path} cannot be written: call `" in str(files.closed(["acid"]))
-    assert files.closed(["acid", "--directory", "elsewhere"]) is None
-    assert files.closed(["acid", "--directory=elsewhere"]) is None
+    assert f"{tmp_path} cannot be written: call `" in str(paths.closed(["acid"]))
+    assert paths.closed(["acid", "--directory", "elsewhere"]) is None
+    assert paths.closed(["acid", "--directory=elsewhere"]) is None
 
 
 def test_any_locale_will_do(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_any_locale_will_do(tmp_path: Path) -> None:
 
 
 def test_windows_is_told_before_anything_is_installed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.syspath_prepend(str(files.ROOT))
+    monkeypatch.syspath_prepend(str(paths.ROOT))
     import reproduce
 
     monkeypatch.setattr("os.name", "nt")
