@@ -160,7 +160,7 @@ def wanted_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
 
         return [run_from_file(path, arguments.change, arguments.runtime) for path in arguments.configs], {}
     if arguments.list:
-        from unlocked.artifact.lists import read_list
+        from unlocked._compat.run_lists import read_list
 
         listed = [(run, items) for run, items in read_list(arguments.list) if run.id in (arguments.runs or [run.id])]
         return [run for run, _ in listed], {run.id: items for run, items in listed}
@@ -183,7 +183,7 @@ def train(arguments: argparse.Namespace) -> None:
         return  # only rank 0 reports
     print(f"{len(done)} of {len(runs)} runs trained, {len(runs) - len(done)} already there")
     if arguments.index is not None:
-        from unlocked.artifact.lists import index_text
+        from unlocked._compat.run_lists import index_text
 
         write(arguments.index, index_text(runs, arguments.results))
 
@@ -293,7 +293,7 @@ def browse(arguments: argparse.Namespace) -> None:
 
 def bench(arguments: argparse.Namespace) -> int:
     """Measure the speed of this code relative to a baseline: gossip, processes or forward_gradient."""
-    from unlocked.bench import command
+    from unlocked._compat.bench import command
 
     return subprocess.call([*command(arguments.name, arguments.turns, arguments.width), *["--json"] * arguments.json])
 

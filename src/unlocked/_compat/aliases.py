@@ -3,11 +3,18 @@
 # Modules that have moved.
 MODULES: dict[str, str] = {
     "artifact.files": "_utils.paths",
+    "artifact.lists": "_compat.run_lists",
     "artifact.spreadsheets": "_utils.csv_reader",
     "atomic": "_utils.atomic",
+    "bench": "_compat.bench",
     "cache": "_utils.cache",
+    "claims": "_compat.claims",
+    "config": "_compat.config",
     "console": "_utils.console",
+    "forward_gradient.plain_tracing": "_compat.plain_tracing",
     "places": "launcher",
+    "plan": "_compat.plan",
+    "train": "_compat.train",
     "units": "_utils.units",
 }
 

@@ -19,12 +19,12 @@ import torch
 from torch import Tensor, fx, nn
 from torch.utils.checkpoint import checkpoint
 
+from unlocked._compat.plain_tracing import REMEDY as REMEDY
+from unlocked._compat.plain_tracing import Tracer as Tracer
+from unlocked._compat.plain_tracing import part as part
+from unlocked._compat.plain_tracing import traced as traced
 from unlocked.errors import SettingError, choose, named
 from unlocked.forward_gradient import recording, stretches
-from unlocked.forward_gradient.plain_tracing import REMEDY as REMEDY
-from unlocked.forward_gradient.plain_tracing import Tracer as Tracer
-from unlocked.forward_gradient.plain_tracing import part as part
-from unlocked.forward_gradient.plain_tracing import traced as traced
 from unlocked.forward_gradient.recording import Answers, Recording
 from unlocked.forward_gradient.recording import Whole as Whole
 from unlocked.forward_gradient.stretches import Path
