@@ -130,12 +130,12 @@ def plan(arguments: argparse.Namespace) -> None:
 
 def tell_stale(plan: Plan, commit: str, same_results: bool) -> None:
     """Print the runs to train again after code changes since a commit, or record that their results are identical."""
-    from unlocked.artifact import stale
+    from unlocked.fingerprint import diff
 
-    found = stale.since(commit, plan.runs)
+    found = diff.since(commit, plan.runs)
     print(*found.lines(plan.scale.name, len(plan.runs)), sep="\n")
     if same_results and found.runs:
-        stale.declare_same(found)
+        diff.declare_same(found)
         print("noted in same_results.json: the changed code gives the same results, so no run is trained again")
 
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from unlocked import older_code
 from unlocked import record as public
 from unlocked.artifact import config, folders, formats, record, train
 from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError
+from unlocked.fingerprint import history
 from unlocked.report import claims, sources
 from unlocked.settings import flatten, nest
 
@@ -23,7 +23,7 @@ FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
 @pytest.fixture(autouse=True)
 def code(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat today's code as equivalent to commit `formats.LATER`, which records of 0.1.0 are compared with."""
-    monkeypatch.setattr(older_code, "agrees", lambda made, run: made["commit"] == formats.LATER)
+    monkeypatch.setattr(history, "agrees", lambda made, run: made["commit"] == formats.LATER)
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: f"{folder.parts[-5]}-{folder.name}")
@@ -94,7 +94,7 @@ def test_a_checkpoint_goes_on(
     """
     for release, resumed, words in (("844e00d", 1, "continues from its checkpoint"), ("0.1.0", 0, "only 0.1.0 can")):
         results = shutil.copytree(STORED / release / "results", tmp_path / release)
-        monkeypatch.setattr(older_code, "agrees", lambda made, run: made["code"] == "833a729d0c4db39f")
+        monkeypatch.setattr(history, "agrees", lambda made, run: made["code"] == "833a729d0c4db39f")
         settings = {"study": "quadratic", "workers": 4, "quadratic.dimension": 5, "quadratic.horizon": 25}
         run = config.run_from({"paper": "acid", **settings, "evaluation.points": 4, "runtime.wandb": "disabled"})
         assert train.train([run], results) == [run.id]

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import flow
-from unlocked import source
 from unlocked._utils import paths
+from unlocked.fingerprint import source_index
 
 
 def test_an_installed_package_is_not_written_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -67,12 +67,12 @@ def test_the_commit_is_that_of_the_code(tmp_path: Path, monkeypatch: pytest.Monk
 
     code = tmp_path / "archive" / "src" / "unlocked" / "source.py"
     code.parent.mkdir(parents=True)
-    monkeypatch.setattr(source, "__file__", str(code))
+    monkeypatch.setattr(source_index, "__file__", str(code))
     commit(tmp_path)
-    assert source.git("rev-parse", "HEAD") is None
+    assert source_index.git("rev-parse", "HEAD") is None
     own = commit(tmp_path / "archive")
     monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
-    assert source.git("rev-parse", "HEAD") == own.encode()
+    assert source_index.git("rev-parse", "HEAD") == own.encode()
 
 
 @pytest.mark.parametrize(

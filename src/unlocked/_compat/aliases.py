@@ -5,6 +5,7 @@ MODULES: dict[str, str] = {
     "artifact.files": "_utils.paths",
     "artifact.lists": "_compat.run_lists",
     "artifact.spreadsheets": "_utils.csv_reader",
+    "artifact.stale": "fingerprint.diff",
     "atomic": "_utils.atomic",
     "bench": "_compat.bench",
     "cache": "_utils.cache",
@@ -12,10 +13,14 @@ MODULES: dict[str, str] = {
     "config": "_compat.config",
     "console": "_utils.console",
     "forward_gradient.plain_tracing": "_compat.plain_tracing",
+    "known_answers": "fingerprint.cache",
+    "older_code": "fingerprint.history",
     "places": "launcher",
     "plan": "_compat.plan",
+    "source": "fingerprint.source_index",
     "train": "_compat.train",
     "units": "_utils.units",
+    "written": "fingerprint.normal_form",
 }
 
 # By today's module: definitions that it had under another name. A dotted path leads to another module.

@@ -24,7 +24,7 @@ import pandas as pd
 import psutil
 import torch
 
-from unlocked import launcher, source
+from unlocked import launcher
 from unlocked._utils import paths
 from unlocked._utils.units import human_bytes, human_time
 from unlocked.artifact import gpus
@@ -32,6 +32,7 @@ from unlocked.artifact.config import ROOT, SCALES
 from unlocked.artifact.folders import existing_part
 from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError, one_line
+from unlocked.fingerprint import source_index
 from unlocked.papers import PAPERS
 from unlocked.papers.run import OVERHEAD
 from unlocked.vision import data, models
@@ -121,7 +122,7 @@ def surroundings() -> Iterator[Finding]:
     if paths.SOURCE is not None and paths.SOURCE.stat().st_uid != os.getuid():
         advice = f"git asks you for `git config --global --add safe.directory {paths.SOURCE}`"
         yield Finding("owner", "the checkout belongs to another user", advice)
-    if paths.SOURCE is not None and source.git("rev-parse", "HEAD") is None:
+    if paths.SOURCE is not None and source_index.git("rev-parse", "HEAD") is None:
         yield Finding("commit", "the code is in no repository of its own", "records name no commit: git clone it")
     if (here := launcher.place()) is not None:
         advice = "trainings wait for the others: to train alone, unset RANK, or start it without srun"

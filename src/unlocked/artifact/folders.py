@@ -16,10 +16,10 @@ import os
 from pathlib import Path
 from typing import IO, Any
 
-from unlocked import older_code
 from unlocked._utils.console import say
 from unlocked.artifact import config, formats
 from unlocked.errors import DataError, StorageError, named
+from unlocked.fingerprint import history
 from unlocked.papers.run import Run
 
 FILES = ("config.yaml", "history.parquet")  # files of a record, besides its summary
@@ -128,7 +128,7 @@ def current(folder: Path, run: Run, any_code: bool = False) -> bool:
     try:
         summary = formats.summary(summary_of(folder), run_of_0_1_0(folder))
         made = formats.same_results(summary["provenance"])
-        same_code = any_code or run.runtime.reuse != "same_code" or older_code.agrees(made, run)
+        same_code = any_code or run.runtime.reuse != "same_code" or history.agrees(made, run)
         complete = summary["config_hash"] == run.hash and summary["status"] in ("completed", "diverged")
     except (OSError, ValueError, KeyError, TypeError):
         return False

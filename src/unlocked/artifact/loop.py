@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 import torch
 
-from unlocked import older_code
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.artifact import folders, formats, record
 from unlocked.artifact.tracking import Recorder
 from unlocked.errors import Interrupted, named
+from unlocked.fingerprint import history
 from unlocked.papers.base import Training
 
 if TYPE_CHECKING:
@@ -109,7 +109,7 @@ class Checkpoint:
         run, (settings, _, code) = self.recorder.run, state["identity"].partition(" ")
         made = {"code": code, "commit": state.get("commit", formats.LATER)}  # which did not store it
         same_images = state.get("images", self.images) == self.images
-        return settings == run.hash and same_images and (code == self.recorder.code or older_code.agrees(made, run))
+        return settings == run.hash and same_images and (code == self.recorder.code or history.agrees(made, run))
 
     def tell_of_0_1_0(self) -> None:
         """Print a line for each checkpoint of 0.1.0 that may belong to this run. Only version 0.1.0 can continue it."""

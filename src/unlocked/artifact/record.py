@@ -27,13 +27,13 @@ import pandas as pd
 import yaml
 from omegaconf import DictConfig, OmegaConf
 
-from unlocked import source
 from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked.artifact import config, folders, formats
 from unlocked.artifact.folders import current as current
 from unlocked.artifact.folders import folder_of as folder_of
 from unlocked.errors import DataError
+from unlocked.fingerprint import source_index
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
 from unlocked.settings import flatten
@@ -279,7 +279,7 @@ def described() -> str:
     """Return the commit of the code, with `-dirty` if files were changed since; empty outside a repository."""
     if paths.SOURCE is None:
         return paths.installed_commit() or ""
-    return (source.git("describe", "--always", "--abbrev=40", "--exclude=*", "--dirty") or b"").decode().strip()
+    return (source_index.git("describe", "--always", "--abbrev=40", "--exclude=*", "--dirty") or b"").decode().strip()
 
 
 def processor() -> str:

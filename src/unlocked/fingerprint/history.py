@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any
 
 from unlocked import fingerprint
 from unlocked.fingerprint import Code
-from unlocked.source import git
+from unlocked.fingerprint.source_index import git
 
 if TYPE_CHECKING:
     from unlocked.papers.run import Run

@@ -5,10 +5,9 @@ import shutil
 
 import pytest
 
-from unlocked import fingerprint, older_code
-from unlocked.artifact import stale
+from unlocked import fingerprint
 from unlocked.artifact.config import ROOT
-from unlocked.fingerprint import Code
+from unlocked.fingerprint import Code, diff, history
 from unlocked.papers.acid.settings import Acid, AllReduce, Baseline
 from unlocked.papers.acid.study_settings import SharpnessAcid
 from unlocked.papers.forward_gradient.settings import HeadGuess
@@ -155,12 +154,12 @@ def test_a_record_outlives_a_declaration(monkeypatch):
     run, declared = Acid(seed=7), fingerprint.same_results()
     made = {"code": run.code, "commit": "then"}
     part = fingerprint.parts(*run.entries, **run.code_behind)[run.trainer]
-    monkeypatch.setattr(older_code, "code_at", lambda commit: fingerprint.here() if commit == "then" else None)
+    monkeypatch.setattr(history, "code_at", lambda commit: fingerprint.here() if commit == "then" else None)
     monkeypatch.setattr(fingerprint, "same_results", lambda: declared | {part: "0" * 16})
     today = Acid(seed=7)
     assert today.code != made["code"]
-    assert older_code.agrees(made, today)
-    assert not older_code.agrees(made | {"commit": "another"}, today)
+    assert history.agrees(made, today)
+    assert not history.agrees(made | {"commit": "another"}, today)
 
 
 def test_a_new_kind_of_run_makes_nothing_stale(tmp_path, monkeypatch):
@@ -168,8 +167,8 @@ def test_a_new_kind_of_run_makes_nothing_stale(tmp_path, monkeypatch):
     package = ROOT / "src" / "unlocked"
     without = {str(package / "papers" / "acid"): ["sharpness.py"]}
     shutil.copytree(package, tmp_path / "unlocked", ignore=lambda folder, _: without.get(folder, []))
-    monkeypatch.setattr(older_code, "code_at", lambda _: Code(tmp_path / "unlocked"))
-    assert not stale.since("then", {"new": SharpnessAcid(), "old": Acid()}).runs
+    monkeypatch.setattr(history, "code_at", lambda _: Code(tmp_path / "unlocked"))
+    assert not diff.since("then", {"new": SharpnessAcid(), "old": Acid()}).runs
 
 
 def test_the_table_of_declared_results_is_whole():

@@ -25,10 +25,10 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from unlocked import written
-from unlocked.known_answers import Answers
-from unlocked.source import LOOSE, Entry, Place, Source
-from unlocked.written import Written
+from unlocked.fingerprint import normal_form
+from unlocked.fingerprint.cache import Answers
+from unlocked.fingerprint.normal_form import Written
+from unlocked.fingerprint.source_index import LOOSE, Entry, Place, Source
 
 # Modules that handle settings and results but take no part in computing results.
 CARRIERS = (
@@ -74,8 +74,8 @@ class Code:
     def _written(self, what: Place | Entry) -> Written:
         """Return the normal form of a definition or of a registered entry."""
         if isinstance(what, Place):
-            return written.definition(self.source, what)
-        return written.code(self.source, self.source.module(what.module), [what.node])
+            return normal_form.definition(self.source, what)
+        return normal_form.code(self.source, self.source.module(what.module), [what.node])
 
     def _reached(self, start: Place | Entry, without: frozenset[str]) -> Reached:
         """Return a definition or entry with everything that it uses, except the definitions in `without`."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from unlocked.known_answers import Answers
+from unlocked.fingerprint.cache import Answers
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ import ast
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from unlocked.source import LOOSE, WHOLE, Module, Place, Source, defined, for_types
+from unlocked.fingerprint.source_index import LOOSE, WHOLE, Module, Place, Source, defined, for_types
 
 SHOWN = ("title", "label", "colour")  # keywords of registrations that only tables and figures use
 UNREAD = ("ctx", "type_comment", "type_params", "kind", "annotation", "returns")  # fields without effect on results

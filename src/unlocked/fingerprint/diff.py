@@ -6,9 +6,10 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from unlocked import fingerprint, older_code
+from unlocked import fingerprint
 from unlocked._utils.units import human_time, plural
 from unlocked.errors import SettingError
+from unlocked.fingerprint import history
 from unlocked.papers.run import Run
 
 
@@ -38,7 +39,7 @@ class Stale:
 
 def since(commit: str, runs: Mapping[str, Run]) -> Stale:
     """Find the runs whose code changed since a commit, and what changed."""
-    then = older_code.code_at(commit)
+    then = history.code_at(commit)
     if then is None:
         raise SettingError("--stale", commit, "must be a commit of the repository that this code is in")
     stale: list[Run] = []
@@ -47,7 +48,7 @@ def since(commit: str, runs: Mapping[str, Run]) -> Stale:
         if then.source.find(run.trainer.rpartition(".")[0]) is None:  # this kind of run did not exist yet
             continue
         now = fingerprint.parts(*run.entries, **run.code_behind)
-        before = older_code.parts_of(then, run)
+        before = history.parts_of(then, run)
         if now != before:
             stale.append(run)
             changed |= {part: (name, before.get(name)) for name, part in now.items() if before.get(name) != part}
