@@ -18,10 +18,10 @@ from matplotlib.figure import Figure as Canvas
 
 from unlocked.artifact import mirror, record
 from unlocked.artifact.build import context_of
-from unlocked.artifact.plan import Plan
 from unlocked.items import output
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
+from unlocked.planning.plan import Plan
 from unlocked.report import claims
 from unlocked.report.sources import Sources
 

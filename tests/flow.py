@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from unlocked.artifact.config import ROOT
+from unlocked.planning.config import ROOT
 
 LITTLE = (
     "seeds=[0] acid.workers=[4] acid.largest=4 acid.horizon=40 acid.training.optim.epochs=60 "

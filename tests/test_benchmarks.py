@@ -16,10 +16,10 @@ import pytest
 import torch
 
 from unlocked import cli
-from unlocked.artifact.config import ROOT
 from unlocked.forward_gradient import per_sample
 from unlocked.forward_gradient.memory import peak_bytes
 from unlocked.papers.acid.training import GossipTraining
+from unlocked.planning.config import ROOT
 
 SPACES = ("activity", "averaged", "per_sample")
 PROMISED = {

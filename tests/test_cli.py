@@ -12,9 +12,9 @@ import pytest
 from unlocked import cli
 from unlocked._utils.units import human_time
 from unlocked.artifact import record, settings_docs
-from unlocked.artifact.config import ROOT
-from unlocked.artifact.plan import Plan
 from unlocked.papers import PAPERS
+from unlocked.planning.config import ROOT
+from unlocked.planning.plan import Plan
 from unlocked.settings import names
 
 FEW = ["--set", "seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=1"]

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact.config import ROOT
+from unlocked.planning.config import ROOT
 from unlocked.vision.networks import IN_BLOCKS
 
 ADDED = {

@@ -16,8 +16,8 @@ import pytest
 
 from unlocked import cli
 from unlocked.artifact import workflow
-from unlocked.artifact.config import ROOT
-from unlocked.artifact.plan import Plan
+from unlocked.planning.config import ROOT
+from unlocked.planning.plan import Plan
 from unlocked.report import docs
 from unlocked.report.sources import Sources
 

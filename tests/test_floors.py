@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from unlocked import fingerprint
-from unlocked.artifact.config import ROOT
 from unlocked.papers import PAPERS
+from unlocked.planning.config import ROOT
 
 SOURCE = ROOT / "src" / "unlocked"
 FILES = sorted(SOURCE.rglob("*.py"))

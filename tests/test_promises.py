@@ -14,9 +14,9 @@ import pytest
 import torch
 
 from unlocked._compat import config, plan, train
-from unlocked.artifact.config import ROOT
 from unlocked.forward_gradient import Method, estimate
 from unlocked.gossip import topology
+from unlocked.planning.config import ROOT
 
 STORED = Path(__file__).parent / "stored"
 sys.path.insert(0, str(STORED))

@@ -11,7 +11,7 @@ from importlib import import_module
 
 import pytest
 
-from unlocked.artifact.config import ROOT
+from unlocked.planning.config import ROOT
 
 
 @pytest.fixture

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from unlocked import cli
-from unlocked.artifact.config import ROOT
-from unlocked.artifact.plan import Plan
+from unlocked.planning.config import ROOT
+from unlocked.planning.plan import Plan
 
 NEEDED = {"torch", "numpy", "networkx"}
 # Runs with only the wheel on the path, and cannot import libraries that only the artifact needs.

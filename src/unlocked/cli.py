@@ -21,8 +21,8 @@ from unlocked.artifact.outcome import outcome
 from unlocked.errors import DataError, SettingError, choose
 
 if TYPE_CHECKING:
-    from unlocked.artifact.plan import Plan
     from unlocked.papers.run import Run
+    from unlocked.planning.plan import Plan
     from unlocked.report.sources import Sources
 
 Action = Callable[[argparse.Namespace], int | None]  # a command; returns an exit code, or None for 0
@@ -76,8 +76,8 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
 
 
 def read_plan(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Plan:
-    from unlocked.artifact.config import from_dotlist
-    from unlocked.artifact.plan import planned
+    from unlocked.planning.config import from_dotlist
+    from unlocked.planning.plan import planned
 
     return planned(arguments.scale, arguments.set, from_dotlist(arguments.runtime), only)
 
@@ -156,7 +156,7 @@ def data(arguments: argparse.Namespace) -> None:
 def wanted_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, list[str]]]:
     """Return the runs that `train` has to train, and the items that need each run, keyed by run id."""
     if arguments.configs:
-        from unlocked.artifact.config import run_from_file
+        from unlocked.planning.config import run_from_file
 
         return [run_from_file(path, arguments.change, arguments.runtime) for path in arguments.configs], {}
     if arguments.list:

@@ -14,9 +14,9 @@ import pytest
 from unlocked.artifact import folders, warm
 from unlocked.artifact.calls import AGAIN, Call
 from unlocked.artifact.folders import folder_of
-from unlocked.artifact.plan import Plan
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
+from unlocked.planning.plan import Plan
 
 MakeCall = Callable[..., Call]
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from unlocked.artifact.config import ROOT
+from unlocked.planning.config import ROOT
 
 PROFILE = (ROOT / "profiles" / "slurm" / "config.yaml").read_text()
 OFFERED = re.findall(r"(?m)^ +# (\w+: .+)$", PROFILE)

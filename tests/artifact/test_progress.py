@@ -12,8 +12,8 @@ from test_calls import workflow
 from unlocked._utils.units import human_time
 from unlocked.artifact import progress, terminal, warm
 from unlocked.artifact.calls import AGAIN, Call
-from unlocked.artifact.plan import Plan
 from unlocked.artifact.progress import Brief, Progress, Speed, what_to_open
+from unlocked.planning.plan import Plan
 
 
 @pytest.fixture(scope="module")

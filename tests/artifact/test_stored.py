@@ -9,10 +9,11 @@ import pytest
 import yaml
 
 from unlocked import record as public
-from unlocked.artifact import config, folders, formats, record, train
-from unlocked.artifact.plan import Plan
+from unlocked.artifact import folders, record, train
 from unlocked.errors import DataError
 from unlocked.fingerprint import history
+from unlocked.planning import config, migrations
+from unlocked.planning.plan import Plan
 from unlocked.report import claims, sources
 from unlocked.settings import flatten, nest
 
@@ -23,7 +24,7 @@ FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
 @pytest.fixture(autouse=True)
 def code(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat today's code as equivalent to commit `formats.LATER`, which records of 0.1.0 are compared with."""
-    monkeypatch.setattr(history, "agrees", lambda made, run: made["commit"] == formats.LATER)
+    monkeypatch.setattr(history, "agrees", lambda made, run: made["commit"] == migrations.LATER)
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: f"{folder.parts[-5]}-{folder.name}")
@@ -106,7 +107,7 @@ def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
     """A record of a later version gives a one-line error; it is not treated as damaged, which would repeat the run."""
     folder = shutil.copytree(FOLDERS[-1], tmp_path / FOLDERS[-1].name)
     run, summary = record.load(folder).run, folders.summary_of(folder)
-    (folder / "summary.json").write_text(record.json.dumps(summary | {"format": formats.FORMAT + 1}))
+    (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.FORMAT + 1}))
     for use in (lambda: record.load(folder), lambda: record.current(folder, run)):
         with pytest.raises(DataError, match=r"has format 3, and this version reads 1 to 2: update unlocked$"):
             use()

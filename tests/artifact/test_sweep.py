@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from unlocked import cli
-from unlocked.artifact.config import ROOT, run_from_file
+from unlocked.planning.config import ROOT, run_from_file
 
 SWEEP = yaml.safe_load((ROOT / "workflow" / "sweeps" / "learning_rate.yaml").read_text())
 

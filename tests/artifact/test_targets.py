@@ -12,9 +12,9 @@ import pytest
 
 from unlocked import cli
 from unlocked.artifact import targets
-from unlocked.artifact.config import ROOT
-from unlocked.artifact.plan import CLAIMS, Plan
 from unlocked.papers import PAPERS
+from unlocked.planning.config import ROOT
+from unlocked.planning.plan import CLAIMS, Plan
 
 OPTIONS = {action.__name__: options for action, options in cli.COMMANDS.items()}
 

@@ -17,7 +17,7 @@ import pytest
 from unlocked import fingerprint
 from unlocked.artifact import record, warm
 from unlocked.artifact.ask import ADDRESS
-from unlocked.artifact.plan import Plan
+from unlocked.planning.plan import Plan
 
 LITTLE = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=20"]
 CODE = """

@@ -19,9 +19,10 @@ import yaml
 
 import flow
 from unlocked import cli
-from unlocked.artifact import config, record, workflow
-from unlocked.artifact.plan import CLAIMS
+from unlocked.artifact import record, workflow
 from unlocked.papers import PAPERS
+from unlocked.planning import config
+from unlocked.planning.plan import CLAIMS
 
 TINY = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
 TINY_CLAIMS = TINY + (

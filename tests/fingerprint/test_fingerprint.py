@@ -6,11 +6,11 @@ import shutil
 import pytest
 
 from unlocked import fingerprint
-from unlocked.artifact.config import ROOT
 from unlocked.fingerprint import Code, diff, history
 from unlocked.papers.acid.settings import Acid, AllReduce, Baseline
 from unlocked.papers.acid.study_settings import SharpnessAcid
 from unlocked.papers.forward_gradient.settings import HeadGuess
+from unlocked.planning.config import ROOT
 
 RUNS = {
     "momentum": Acid(),
@@ -71,7 +71,7 @@ READING = {
     "a new model": ("vision/models.py", '    "mlp": _mlp,\n', '    "mlp": _mlp,\n    "other": _mlp,\n'),
     "what a new model costs": ("vision/networks.py", CONV, '    "other": Network("other", 64, RESNET18),\n' + CONV),
     "the command line": ("cli.py", "def plan(", "def planned("),
-    "the workflow": ("artifact/plan.py", "def _read_claims(", "def _read_every_claim("),
+    "the workflow": ("planning/plan.py", "def _read_claims(", "def _read_every_claim("),
 }
 
 

@@ -17,10 +17,10 @@ from torch.nn import functional
 from torchvision.models import resnet18
 
 from forward_gradient.conftest import dense_net, normal
-from unlocked.artifact.config import ROOT
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, estimate, guesses, heads, split, targets
 from unlocked.forward_gradient.memory import peak_bytes
+from unlocked.planning.config import ROOT
 
 
 def module(method: Method, **options: object) -> tuple[ForwardGradient, Tensor, Tensor]:

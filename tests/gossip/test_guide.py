@@ -18,8 +18,8 @@ import torch.distributed as dist
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
-from unlocked.artifact.config import ROOT
 from unlocked.gossip import AsyncGossip
+from unlocked.planning.config import ROOT
 
 pytestmark = pytest.mark.usefixtures("alone")
 GUIDE = "docs/async_gossip.md"

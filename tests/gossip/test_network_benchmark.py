@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact.config import ROOT
+from unlocked.planning.config import ROOT
 
 pytestmark = pytest.mark.long
 RESULTS = ROOT / "benchmarks" / "results"

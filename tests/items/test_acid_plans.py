@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact import config, formats, published
-from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError
 from unlocked.papers.acid.cluster import CLUSTER
+from unlocked.planning import config, migrations, published
+from unlocked.planning.plan import Plan
 from unlocked.report.sources import FIGURES, read_runs
 from unlocked.settings import flatten
 
 NUMBERED = [*(f"acid_figure_{k}" for k in range(1, 8)), *(f"acid_table_{k}" for k in range(1, 7))]
-RENAMED = [f"acid_{name}" for name in formats.RENUMBERED["acid"].values()]
+RENAMED = [f"acid_{name}" for name in migrations.RENUMBERED["acid"].values()]
 STORED = Path(__file__).parents[1] / "stored" / "f06cba4" / "scales"
 EVERY_RUN = {
     "optim.lr": 0.1,

@@ -6,16 +6,16 @@ from dataclasses import replace
 import pandas as pd
 import pytest
 
-from unlocked.artifact import published
 from unlocked.artifact.build import context, made
-from unlocked.artifact.config import SCALES
-from unlocked.artifact.plan import Plan
 from unlocked.errors import SettingError
 from unlocked.items import latex
 from unlocked.items.agreement import correlate_ranks, measure_agreement
 from unlocked.items.cell import TableCell, matches
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
+from unlocked.planning import published
+from unlocked.planning.config import SCALES
+from unlocked.planning.plan import Plan
 from unlocked.settings import flatten
 
 COUNTS = {"acid": (6, 7), "forward_gradient": (12, 9)}  # tables and figures

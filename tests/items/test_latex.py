@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact.config import ROOT
 from unlocked.items import latex
 from unlocked.items.table import Table
+from unlocked.planning.config import ROOT
 from unlocked.report import claims
 
 BUILT = sorted(

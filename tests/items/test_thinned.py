@@ -8,9 +8,9 @@ import pytest
 
 from unlocked.artifact import train
 from unlocked.artifact.build import build
-from unlocked.artifact.config import load_scale
-from unlocked.artifact.plan import Plan
 from unlocked.papers.forward_gradient import estimator_error
+from unlocked.planning.config import load_scale
+from unlocked.planning.plan import Plan
 
 ACID = {
     "training.data.name": "digits", "training.data.augmentation": "none", "training.data.test_limit": 50,

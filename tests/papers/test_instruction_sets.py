@@ -40,10 +40,10 @@ def test_gradients_are_right_on(name: str) -> None:
 
 def nets() -> Iterator[tuple]:
     """Yield the convolutional networks of both papers at all widths, laid out as in trainings, each with its name."""
-    from unlocked.artifact import config
     from unlocked.papers import PAPERS
     from unlocked.papers.acid import common
     from unlocked.papers.forward_gradient import network
+    from unlocked.planning import config
     from unlocked.vision.networks import IN_BLOCKS
 
     data, scale = SimpleNamespace(classes=10, channels=3, size=SIZE), config.load_scale("quick")

@@ -17,9 +17,7 @@ import pytest
 import scipy.stats
 
 from unlocked import cli
-from unlocked.artifact import config
 from unlocked.artifact.build import build, context_of
-from unlocked.artifact.plan import UNITS, Claim, ClaimConfig, Part, Plan
 from unlocked.artifact.record import HISTORY
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
@@ -27,6 +25,8 @@ from unlocked.items import latex
 from unlocked.items.frames import Frames
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning import config
+from unlocked.planning.plan import UNITS, Claim, ClaimConfig, Part, Plan
 from unlocked.report import claims, inference, items, power, statistics
 from unlocked.report.claims import INCONCLUSIVE, NO_DIFFERENCE, NOT_RUN, NOT_SUPPORTED, PIPELINE_CHECK, SUPPORTED
 from unlocked.report.inference import Effect, Undefined

@@ -9,10 +9,10 @@ import pandas as pd
 import pytest
 
 from unlocked import cli
-from unlocked.artifact.config import ROOT
 from unlocked.artifact.folders import folder_of
-from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError
+from unlocked.planning.config import ROOT
+from unlocked.planning.plan import Plan
 from unlocked.report import costs
 
 HEADER = "s\th:m:s\tmax_rss\tmax_vms\tmax_uss\tmax_pss\tio_in\tio_out\tmean_load\tcpu_time\n"

@@ -13,12 +13,12 @@ import pytest
 import yaml
 
 from unlocked import cli
-from unlocked.artifact import config, pilot
-from unlocked.artifact.pilot import Cell, Choice
-from unlocked.artifact.plan import Need, Plan
 from unlocked.errors import SettingError
 from unlocked.items.frames import Frames
 from unlocked.papers.run import PaperScale, PilotSettings
+from unlocked.planning import config, lr_sweep
+from unlocked.planning.lr_sweep import Cell, Choice
+from unlocked.planning.plan import Need, Plan
 from unlocked.report import pilot as choosing
 from unlocked.settings import build
 
@@ -44,7 +44,7 @@ def test_a_run_belongs_to_the_first_cell_that_fits() -> None:
 
     Where a method lists several values of a setting, any of them fits.
     """
-    cells = pilot.cells(OWN, {})
+    cells = lr_sweep.cells(OWN, {})
     assert [cell.name for cell in cells] == ["conv/fast", "conv/slow", "mlp/fast", "mlp/slow", "mlp/plain"]
     first = {
         "conv/fast": {"model.name": "conv", "method": "baseline", "rate": 4.0, "optim.epochs": 9.0},
@@ -62,10 +62,10 @@ def test_a_run_belongs_to_the_first_cell_that_fits() -> None:
 
 def test_what_was_tried_beyond_the_grid_belongs_to_it() -> None:
     """The next sweep trains such a rate. An unknown training setup raises an error."""
-    cell = pilot.cells(OWN, {"conv/fast": {"lr": 0.1, "settled": False, "grid": {0.1: 70.0, 1.0: None}}})[0]
+    cell = lr_sweep.cells(OWN, {"conv/fast": {"lr": 0.1, "settled": False, "grid": {0.1: 70.0, 1.0: None}}})[0]
     assert cell.rates == (0.01, 0.1, 1.0)
     with pytest.raises(SettingError, match="regime = 'deep'"):
-        pilot.cells(replace(OWN, pilot=PilotSettings({"deep": {}}, methods=METHODS)), {})
+        lr_sweep.cells(replace(OWN, pilot=PilotSettings({"deep": {}}, methods=METHODS)), {})
 
 
 def test_a_grid_is_planned_in_every_regime() -> None:

@@ -10,10 +10,10 @@ from pathlib import Path
 import pandas as pd
 import pytest
 
-from unlocked.artifact.plan import Part, Plan, Printed
 from unlocked.errors import SettingError
 from unlocked.items.cell import TableCell
 from unlocked.items.frames import Frames
+from unlocked.planning.plan import Part, Plan, Printed
 from unlocked.report import claims, printed
 from unlocked.report.printed import FIGURE_ONLY, MIXED, NOT_SUPPORTED, SUPPORTED
 from unlocked.report.sources import FIGURES, Sources

@@ -13,9 +13,9 @@ import pytest
 from fakes import fake_sources
 from unlocked.artifact import build as builds
 from unlocked.artifact import workflow
-from unlocked.artifact.plan import Plan
 from unlocked.artifact.shipped import pack, read
 from unlocked.errors import DataError
+from unlocked.planning.plan import Plan
 from unlocked.report import redraw, runs
 from unlocked.report.sources import FIGURES
 

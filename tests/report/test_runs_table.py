@@ -12,8 +12,8 @@ import pytest
 
 from unlocked import cli
 from unlocked.artifact import record, shipped, train
-from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError
+from unlocked.planning.plan import Plan
 from unlocked.report import runs
 from unlocked.report.sources import Sources, read_runs
 

@@ -13,10 +13,10 @@ import pytest
 from fakes import fake_sources
 from unlocked import cli
 from unlocked.artifact import shipped
-from unlocked.artifact.config import ROOT
-from unlocked.artifact.plan import Plan
 from unlocked.artifact.record import folder_of
 from unlocked.errors import DataError
+from unlocked.planning.config import ROOT
+from unlocked.planning.plan import Plan
 from unlocked.report import page, runs
 from unlocked.report.sources import Sources, read_runs, show
 

@@ -12,8 +12,9 @@ from wandb_workspaces.reports.v2.internal import Spec
 from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 
 from fakes import SMALL, fake_record, fake_sources, wandb_here
-from unlocked.artifact import config, mirror, shipped
-from unlocked.artifact.plan import Plan
+from unlocked.artifact import mirror, shipped
+from unlocked.planning import config
+from unlocked.planning.plan import Plan
 from unlocked.report import mirrors, runs, summary, wandb
 from unlocked.report.sources import FIGURES, Sources, read_runs
 

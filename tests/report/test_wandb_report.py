@@ -25,10 +25,10 @@ import pytest
 from fakes import SMALL, fake_sources, wandb_here
 from unlocked import cli
 from unlocked.artifact import mirror, shipped
-from unlocked.artifact.plan import PANELS, Item, Plan
 from unlocked.artifact.record import folder_of
 from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
+from unlocked.planning.plan import PANELS, Item, Plan
 from unlocked.report import mirrors, summary, wandb
 from unlocked.report.sources import Sources, show
 

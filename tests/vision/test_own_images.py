@@ -12,8 +12,8 @@ import torch
 from PIL import Image, ImageCms
 
 from unlocked import cli
-from unlocked.artifact.config import ROOT, run_from
 from unlocked.errors import DataError
+from unlocked.planning.config import ROOT, run_from
 from unlocked.vision.data import DATASETS, kept, load, splits, there, viewer
 from unlocked.vision.data.registry import data_set
 from vision.test_data_images import pictures, served, write_image, write_parquet

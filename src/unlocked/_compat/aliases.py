@@ -2,8 +2,16 @@
 
 # Modules that have moved.
 MODULES: dict[str, str] = {
+    "artifact.captions": "planning.captions",
+    "artifact.config": "planning.config",
     "artifact.files": "_utils.paths",
+    "artifact.formats": "planning.migrations",
+    "artifact.gpus": "planning.gpus",
     "artifact.lists": "_compat.run_lists",
+    "artifact.pilot": "planning.lr_sweep",
+    "artifact.plan": "planning.plan",
+    "artifact.published": "planning.published",
+    "artifact.resources": "planning.resources",
     "artifact.spreadsheets": "_utils.csv_reader",
     "artifact.stale": "fingerprint.diff",
     "atomic": "_utils.atomic",

@@ -7,8 +7,8 @@ import subprocess
 import sys
 from dataclasses import dataclass
 
-from unlocked.artifact.config import ROOT
 from unlocked.errors import choose
+from unlocked.planning.config import ROOT
 
 BENCHES = ("gossip", "processes", "forward_gradient")
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 import pandas as pd
 
 from unlocked.artifact import record
-from unlocked.artifact.plan import Claim
+from unlocked.planning.plan import Claim
 from unlocked.report import claims as today
 from unlocked.report.claims import COLUMNS, bounds, combined, conditions, threshold
 

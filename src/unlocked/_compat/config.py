@@ -1,6 +1,6 @@
 """Functions for settings, kept for programs written for 0.1.0.
 
-New code uses `unlocked.artifact.config` and the attributes of `Run`.
+New code uses `unlocked.planning.config` and the attributes of `Run`.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from typing import Any
 
 from omegaconf import DictConfig, OmegaConf
 
-from unlocked.artifact import config
-from unlocked.artifact.config import CONFIGS, ROOT, Bases, Scale, load_scale, scale_names
-from unlocked.artifact.config import run_from_file as from_file
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run, number
+from unlocked.planning import config
+from unlocked.planning.config import CONFIGS, ROOT, Bases, Scale, load_scale, scale_names
+from unlocked.planning.config import run_from_file as from_file
 from unlocked.settings import flatten
 
 __all__ = [

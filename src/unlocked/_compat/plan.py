@@ -1,9 +1,9 @@
-"""The plan, kept for programs written for 0.1.0. New code uses `unlocked.artifact.plan` and `run.estimate()`."""
+"""The plan, kept for programs written for 0.1.0. New code uses `unlocked.planning.plan` and `run.estimate()`."""
 
 from __future__ import annotations
 
-from unlocked.artifact.plan import CLAIMS, Batch, Claim, Item, Need, Plan
 from unlocked.papers.run import Estimate, Run
+from unlocked.planning.plan import CLAIMS, Batch, Claim, Item, Need, Plan
 
 __all__ = ["CLAIMS", "Batch", "Claim", "Estimate", "Item", "Need", "Plan", "estimate"]
 

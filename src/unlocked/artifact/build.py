@@ -8,13 +8,14 @@ import pkgutil
 from collections.abc import Iterable
 from pathlib import Path
 
-from unlocked.artifact import published, record
-from unlocked.artifact.plan import CLAIMS, Item, Plan
+from unlocked.artifact import record
 from unlocked.items import output
 from unlocked.items.context import Context, note_of_copies, note_of_rate
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
+from unlocked.planning import published
+from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
 
 

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Any
 
 from unlocked.artifact import folders, warm
-from unlocked.artifact.plan import Item, Plan
 from unlocked.errors import choose
 from unlocked.papers.run import Run
+from unlocked.planning.plan import Item, Plan
 
 AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
 EVERY = "*"  # value of that variable for all runs

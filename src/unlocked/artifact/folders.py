@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import IO, Any
 
 from unlocked._utils.console import say
-from unlocked.artifact import config, formats
 from unlocked.errors import DataError, StorageError, named
 from unlocked.fingerprint import history
 from unlocked.papers.run import Run
+from unlocked.planning import config, migrations
 
 FILES = ("config.yaml", "history.parquet")  # files of a record, besides its summary
 COUNTS_FOR = "counts_for"  # optional file in a record's folder, written by `count_for`
@@ -86,7 +86,7 @@ def digest_of_summary(summary: dict[str, Any]) -> str:
 
 def sealed(summary: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Return a summary with three entries added: its format, the digests of the files in `folder`, and its own."""
-    summary = summary | {"format": formats.FORMAT, "files": {name: digest(folder / name) for name in FILES}}
+    summary = summary | {"format": migrations.FORMAT, "files": {name: digest(folder / name) for name in FILES}}
     return summary | {"digest": digest_of_summary(summary)}
 
 
@@ -103,7 +103,7 @@ def damage(folder: Path) -> str | None:
     """
     try:
         summary = summary_of(folder)
-        formats.opened(summary, folder)
+        migrations.opened(summary, folder)
         if summary["run_id"] != folder.name.removesuffix(".partial"):
             return f"its summary is that of {summary['run_id']}"
         if "digest" not in summary:
@@ -111,7 +111,7 @@ def damage(folder: Path) -> str | None:
         if summary["digest"] != digest_of_summary(summary):
             return "its summary.json was altered"
         altered = [name for name in FILES if summary["files"][name] != digest(folder / name)]
-    except formats.Newer:
+    except migrations.Newer:
         raise
     except Exception as error:  # damaged files can raise errors of any type
         return f"it cannot be read ({named(error)})"
@@ -126,8 +126,8 @@ def current(folder: Path, run: Run, any_code: bool = False) -> bool:
     if damage(folder := actual(folder)) is not None:
         return False
     try:
-        summary = formats.summary(summary_of(folder), run_of_0_1_0(folder))
-        made = formats.same_results(summary["provenance"])
+        summary = migrations.summary(summary_of(folder), run_of_0_1_0(folder))
+        made = migrations.same_results(summary["provenance"])
         same_code = any_code or run.runtime.reuse != "same_code" or history.agrees(made, run)
         complete = summary["config_hash"] == run.hash and summary["status"] in ("completed", "diverged")
     except (OSError, ValueError, KeyError, TypeError):

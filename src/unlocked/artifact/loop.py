@@ -15,11 +15,12 @@ import torch
 
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.artifact import folders, formats, record
+from unlocked.artifact import folders, record
 from unlocked.artifact.tracking import Recorder
 from unlocked.errors import Interrupted, named
 from unlocked.fingerprint import history
 from unlocked.papers.base import Training
+from unlocked.planning import migrations
 
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset
@@ -89,11 +90,11 @@ class Checkpoint:
                 folders.set_aside(path, "its content is not what was written")
                 continue
             try:
-                state = formats.opened(torch.load(path, map_location="cpu", weights_only=True), path)
+                state = migrations.opened(torch.load(path, map_location="cpu", weights_only=True), path)
                 if self.fits(state):
                     return self.restore(state)
                 say(f"{self.recorder.run.id} starts from the beginning: {path} is from other code or other images")
-            except (MemoryError, OSError, torch.OutOfMemoryError, formats.Newer):  # not caused by the file
+            except (MemoryError, OSError, torch.OutOfMemoryError, migrations.Newer):  # not caused by the file
                 raise
             except Exception as error:
                 folders.set_aside(path, named(error))
@@ -107,7 +108,7 @@ class Checkpoint:
         Settings and images must be the same, and the code must produce identical results.
         """
         run, (settings, _, code) = self.recorder.run, state["identity"].partition(" ")
-        made = {"code": code, "commit": state.get("commit", formats.LATER)}  # which did not store it
+        made = {"code": code, "commit": state.get("commit", migrations.LATER)}  # which did not store it
         same_images = state.get("images", self.images) == self.images
         return settings == run.hash and same_images and (code == self.recorder.code or history.agrees(made, run))
 
@@ -139,7 +140,7 @@ class Checkpoint:
         """
         recorder, stop = self.recorder, self.recorder.stop and self.recorder.stop.requested
         if stop or time.monotonic() - self.saved > 60 * recorder.run.runtime.checkpoint_minutes:
-            state = {"format": formats.FORMAT, "identity": self.identity, "commit": record.provenance()["commit"]}
+            state = {"format": migrations.FORMAT, "identity": self.identity, "commit": record.provenance()["commit"]}
             state |= {"images": self.images}
             state |= {"training": self.training.state(), "span": span, "done": done}
             state |= {"rows": recorder.rows, "seconds": recorder.seconds, "resumed": recorder.resumed}

@@ -29,13 +29,14 @@ from omegaconf import DictConfig, OmegaConf
 
 from unlocked._utils import paths
 from unlocked._utils.console import say
-from unlocked.artifact import config, folders, formats
+from unlocked.artifact import folders
 from unlocked.artifact.folders import current as current
 from unlocked.artifact.folders import folder_of as folder_of
 from unlocked.errors import DataError
 from unlocked.fingerprint import source_index
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
+from unlocked.planning import config, migrations
 from unlocked.settings import flatten
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
@@ -67,7 +68,7 @@ class Record:
     @property
     def config(self) -> DictConfig:
         """The settings in `config.yaml`, untyped as in version 0.1.0. `run` has the same settings with types."""
-        return OmegaConf.create(formats.opened(config.read_yaml(self.folder / "config.yaml"), self.folder))
+        return OmegaConf.create(migrations.opened(config.read_yaml(self.folder / "config.yaml"), self.folder))
 
     @property
     def diverged(self) -> bool:
@@ -77,12 +78,12 @@ class Record:
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""
         rows = self.history
-        metric = formats.METRICS.get(metric, metric)
+        metric = migrations.METRICS.get(metric, metric)
         return rows[(rows["metric"] == metric) & (rows["index"] == index)].reset_index(drop=True)
 
     def values(self, metric: str) -> pd.Series:
         """Return the last value of a metric for each index (worker or block)."""
-        rows = self.history[self.history["metric"] == formats.METRICS.get(metric, metric)]
+        rows = self.history[self.history["metric"] == migrations.METRICS.get(metric, metric)]
         return rows.sort_values("step", kind="stable").groupby("index").tail(1).set_index("index")["value"]
 
     def row(self) -> dict[str, Any]:
@@ -140,7 +141,7 @@ def write(folder: Path, run: Run, history: pd.DataFrame, summary: dict[str, Any]
     jsonschema.Draft202012Validator(SCHEMA).validate(summary)
     working = partial(folder)
     working.mkdir(parents=True, exist_ok=True)
-    settings = {"format": formats.FORMAT} | run.settings()
+    settings = {"format": migrations.FORMAT} | run.settings()
     (working / "config.yaml").write_text(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     history.astype(HISTORY).to_parquet(working / "history.parquet", index=False)
     summary = folders.sealed(summary, working)
@@ -194,11 +195,11 @@ def load(folder: str | Path) -> Record:
             raise ValueError(wrong)
         run = run_of(folder)
         history = pd.read_parquet(folder / "history.parquet")
-        summary = formats.summary(folders.summary_of(folder), run)
-        history["metric"] = history["metric"].replace(formats.METRICS)
+        summary = migrations.summary(folders.summary_of(folder), run)
+        history["metric"] = history["metric"].replace(migrations.METRICS)
         jsonschema.Draft202012Validator(SCHEMA).validate(summary)
-        summary = summary | {"metrics": formats.Metrics(summary["metrics"])}
-    except formats.Newer:
+        summary = summary | {"metrics": migrations.Metrics(summary["metrics"])}
+    except migrations.Newer:
         raise
     except Exception as error:
         reason = " ".join(str(getattr(error, "message", error)).split())
@@ -214,8 +215,8 @@ def run_of(folder: Path) -> Run:
     values = config.read_yaml(folder / "config.yaml")
     try:
         return config.stored_run(values, {}, folder)[0]
-    except formats.Ended:
-        return formats.EndedRun(values["scale"], values["seed"], stored=values)
+    except migrations.Ended:
+        return migrations.EndedRun(values["scale"], values["seed"], stored=values)
 
 
 def is_record(folder: Path) -> bool:
@@ -247,7 +248,7 @@ def load_all(folder: str | Path) -> pd.DataFrame:
 def summary_by_place(summary: Mapping[str, Any]) -> dict[str, Any]:
     """Return the single values in a summary by dotted name; metrics also by their names in version 0.1.0."""
     flat = {name: value for name, value in flatten(summary).items() if not isinstance(value, list)}
-    former = {f"metrics.{old}": f"metrics.{new}" for old, new in formats.METRICS.items()}
+    former = {f"metrics.{old}": f"metrics.{new}" for old, new in migrations.METRICS.items()}
     return flat | {old: flat[new] for old, new in former.items() if new in flat}
 
 

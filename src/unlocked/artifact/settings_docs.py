@@ -6,10 +6,10 @@ import dataclasses
 import json
 from collections.abc import Iterable
 
-from unlocked.artifact.config import ROOT, ScaleHead, first_line
 from unlocked.artifact.workflow import WorkflowSettings
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning.config import ROOT, ScaleHead, first_line
 from unlocked.settings import Spec, names, specs
 
 PAGE = ROOT / "docs" / "settings.md"

@@ -22,7 +22,7 @@ import torch
 from unlocked import launcher
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.artifact import allocator, folders, gpus, loop, record, resources
+from unlocked.artifact import allocator, folders, loop, record
 from unlocked.artifact.folders import locked
 from unlocked.artifact.mirror import mode_of, share_wandb
 from unlocked.artifact.record import folder_of
@@ -30,6 +30,7 @@ from unlocked.artifact.tracking import Recorder, Stop
 from unlocked.errors import Interrupted, SettingError, storage_error
 from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
+from unlocked.planning import gpus, resources
 from unlocked.seeding import deterministic_kernels
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset

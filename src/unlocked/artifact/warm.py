@@ -28,7 +28,7 @@ from contextlib import suppress
 from unlocked import fingerprint
 from unlocked.artifact import allocator
 from unlocked.artifact.ask import ADDRESS, YOURSELF
-from unlocked.artifact.plan import WHOLE, Plan
+from unlocked.planning.plan import WHOLE, Plan
 
 MESSAGE = 2**18  # largest message in bytes
 Act = Callable[[list[str]], int]  # runs a command, given its arguments, and returns its exit code

@@ -22,16 +22,17 @@ from typing import Any
 from unlocked import fingerprint
 from unlocked._utils import paths
 from unlocked._utils.console import say as say
-from unlocked.artifact import config, published, scheduler, targets, terminal
+from unlocked.artifact import scheduler, targets, terminal
 from unlocked.artifact.calls import Call
 from unlocked.artifact.folders import existing_part, refuse_impossible
-from unlocked.artifact.plan import CLAIMS, Item, Plan
 from unlocked.artifact.progress import Progress as Progress
 from unlocked.artifact.progress import what_to_open as what_to_open
-from unlocked.artifact.resources import Resources, of_job
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning import config, published
+from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.resources import Resources, of_job
 from unlocked.settings import Settings, build, dotted, setting
 
 STARTED = time.time()
@@ -238,7 +239,7 @@ def item_code(item: Item) -> str:
     parts = [*map(fingerprint.function, (own.build, "unlocked.items.output.save")), own.title, own.caption]
     parts += map(repr, item.cells)
     if own.kind == "table":
-        parts += [fingerprint.function("unlocked.artifact.published.beside"), published.digest(item.paper, item.id)]
+        parts += [fingerprint.function("unlocked.planning.published.beside"), published.digest(item.paper, item.id)]
     if item.paper == CLAIMS:
         parts.append((config.CONFIGS / "claims.yaml").read_text(encoding="utf-8"))
         parts += [repr(published.read_cells(paper)) for paper in PAPERS]

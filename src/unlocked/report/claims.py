@@ -18,11 +18,11 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked.artifact import formats
-from unlocked.artifact.plan import Claim, Part
 from unlocked.errors import DataError, SettingError
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, PUBLISHED, Table
+from unlocked.planning import migrations
+from unlocked.planning.plan import Claim, Part
 from unlocked.report import inference, printed, statistics
 from unlocked.report.inference import FEWEST, LEVEL, Effect, Undefined
 from unlocked.report.printed import NOT_SUPPORTED as NOT_SUPPORTED
@@ -196,7 +196,7 @@ def read(path: Path) -> pd.DataFrame:
         return pd.DataFrame(columns=list(COLUMNS))
     numbers = ("effect", "low", "high", "printed_effect", "printed_pairs", "printed_hold")
     rows = pd.read_csv(path, keep_default_na=False, na_values=dict.fromkeys(numbers, ""))
-    rows = _complete(formats.table(rows, path, kind="published", p=math.nan, limit=False))
+    rows = _complete(migrations.table(rows, path, kind="published", p=math.nan, limit=False))
     if missing := [name for name in COLUMNS if name not in rows]:
         raise DataError(f"{path}: has no column {missing[0]}; delete it and build the claims again")
     return rows[list(COLUMNS)].assign(limit=rows["limit"].astype(str) == "True")  # an empty cell means False

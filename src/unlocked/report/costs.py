@@ -14,12 +14,12 @@ from pathlib import Path
 import pandas as pd
 
 from unlocked._utils.units import plural
-from unlocked.artifact import resources
 from unlocked.artifact.folders import folder_of, summary_of
-from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError
 from unlocked.items.table import NONE
 from unlocked.papers.run import Run
+from unlocked.planning import resources
+from unlocked.planning.plan import Plan
 from unlocked.report.sources import Sources
 from unlocked.vision.networks import NETWORKS
 

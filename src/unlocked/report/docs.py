@@ -17,13 +17,13 @@ import pandas as pd
 
 from unlocked._utils import paths
 from unlocked._utils.units import plural
-from unlocked.artifact.plan import Plan
 from unlocked.artifact.record import Record, frames
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture
 from unlocked.papers.acid.comparisons import EARLIER
 from unlocked.papers.acid.methods import named
 from unlocked.papers.forward_gradient import tables
+from unlocked.planning.plan import Plan
 from unlocked.report import claims, costs, overview
 from unlocked.report.runs import group
 from unlocked.report.sources import FIGURES, SUMS, Sources

@@ -11,11 +11,11 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator
 
-from unlocked.artifact import formats
 from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.table import Table
+from unlocked.planning import migrations
 from unlocked.report import claims
 
 AXIS = {
@@ -40,7 +40,7 @@ SYMBOLS = {"√(χ₁χ₂)": r"$\sqrt{\chi_1\chi_2}$", "χ₁": r"$\chi_1$", "�
 
 def judged(context: Context) -> pd.DataFrame:
     """Judge all claims; both the table and the figure are made from the result."""
-    return claims.table(context.claims, context.frames).assign(format=formats.FORMAT)
+    return claims.table(context.claims, context.frames).assign(format=migrations.FORMAT)
 
 
 @drawn_from(judged)

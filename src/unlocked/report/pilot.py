@@ -15,13 +15,13 @@ import yaml
 
 from unlocked._utils import paths
 from unlocked._utils.units import plural
-from unlocked.artifact import config, formats
-from unlocked.artifact.pilot import RULE, Cell
-from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError, SettingError
 from unlocked.items.frames import Frames
 from unlocked.items.output import write_text
 from unlocked.items.table import NONE
+from unlocked.planning import config, migrations
+from unlocked.planning.lr_sweep import RULE, Cell
+from unlocked.planning.plan import Plan
 from unlocked.settings import plain
 
 HEAD = "# Written by `{program} pilot --config scale={scale}`.\n# {rule}\n"
@@ -83,7 +83,7 @@ def write(plan: Plan, frames: Frames) -> tuple[Path, str]:
         if cells
     }
     head = HEAD.format(program=paths.PROGRAM, scale=plan.scale.name, rule=RULE)
-    text = head + yaml.safe_dump({"format": formats.FORMAT} | made, sort_keys=False, width=1000)
+    text = head + yaml.safe_dump({"format": migrations.FORMAT} | made, sort_keys=False, width=1000)
     return write_text(paths.own(config.pilot_file(plan.scale.name)), text), report(made)
 
 

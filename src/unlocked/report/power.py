@@ -14,9 +14,9 @@ from collections.abc import Mapping
 import numpy as np
 import pandas as pd
 
-from unlocked.artifact.config import ScaleHead
-from unlocked.artifact.plan import Claim, Part
 from unlocked.items.frames import Frames
+from unlocked.planning.config import ScaleHead
+from unlocked.planning.plan import Claim, Part
 from unlocked.report import claims, inference, statistics
 from unlocked.report.inference import POWER, Effect
 from unlocked.report.statistics import Evidence

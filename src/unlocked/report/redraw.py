@@ -18,13 +18,13 @@ import pandas as pd
 from unlocked._utils.console import say
 from unlocked.artifact import build as builds
 from unlocked.artifact import shipped
-from unlocked.artifact.plan import CLAIMS, Item, Plan
 from unlocked.artifact.record import Record, frames
 from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
+from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report.sources import FIGURES, Sources
 
 

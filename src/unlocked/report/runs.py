@@ -18,12 +18,13 @@ import pandas as pd
 import scipy.stats
 
 from unlocked._utils.units import plural
-from unlocked.artifact import formats, shipped
-from unlocked.artifact.plan import Plan
+from unlocked.artifact import shipped
 from unlocked.artifact.record import Record
 from unlocked.errors import DataError
 from unlocked.items.output import atomically
 from unlocked.papers.run import Run
+from unlocked.planning import migrations
+from unlocked.planning.plan import Plan
 from unlocked.report.inference import FEWEST, summarise
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 
@@ -52,7 +53,7 @@ def table(sources: Sources) -> pd.DataFrame:
         history=pd.Series({name: digest(rows) for name, rows in frames.history.groupby("run")}, dtype=object),
         config=[plan.runs[name].hash[:16] for name in frames.runs.index],
         group=[group(plan.runs[name]) for name in frames.runs.index],
-        format=formats.FORMAT,
+        format=migrations.FORMAT,
         items=[" ".join(plan.items_of(name)) for name in frames.runs.index],
         **{name: frames.column("hardware").str.get(name) for name in ("processor", "generation")},
         **{name: frames.column("versions").str.get(name) for name in ("python", "torch")},

@@ -19,15 +19,16 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils import csv_reader, paths
-from unlocked.artifact import formats, record, shipped
+from unlocked.artifact import record, shipped
 from unlocked.artifact.build import records_there
-from unlocked.artifact.config import SCALES, scale_names
-from unlocked.artifact.plan import CLAIMS, Item, Plan
 from unlocked.errors import DataError, named
 from unlocked.items.context import facts
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
+from unlocked.planning import migrations
+from unlocked.planning.config import SCALES, scale_names
+from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
 from unlocked.vision.data import DATASETS
 
@@ -61,7 +62,9 @@ def read_runs(path: Path) -> pd.DataFrame:
     kinds = {name: str for name in there if name not in (*NUMBERS, "modified")}
     text = pd.DataFrame(rows, columns=there).to_csv(index=False)
     table = pd.read_csv(io.StringIO(text), dtype=kinds).set_index("run")
-    return formats.table(table, path, data_copies=None, generation=None, group=table["config"], format=1)[list(COLUMNS)]
+    return migrations.table(table, path, data_copies=None, generation=None, group=table["config"], format=1)[
+        list(COLUMNS)
+    ]
 
 
 def origin(path: Path) -> str:
@@ -247,7 +250,7 @@ def as_built(stem: Path, kind: str) -> dict[str, Any]:
     path = stem.with_suffix(".json")
     try:
         if not path.is_file():
-            return formats.item(stem, kind)
+            return migrations.item(stem, kind)
         about = json.loads(path.read_text(encoding="utf-8"))
         shown = {key: about[key] for key in ("title", "caption", "facts")}
         if kind == "table":

@@ -13,10 +13,10 @@ from torch import nn
 
 from comparison import assert_survives_stops
 from papers.forward_gradient.runs import advance, digits, fresh, parameters, recorded, tiny
-from unlocked.artifact import config
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.forward_gradient import network
+from unlocked.planning import config
 from unlocked.vision import networks
 from unlocked.vision.data import Dataset, Split
 

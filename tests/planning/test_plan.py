@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from unlocked import fingerprint
-from unlocked.artifact import config
-from unlocked.artifact.plan import CLAIMS, Need, Part, Plan
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale
+from unlocked.planning import config
+from unlocked.planning.plan import CLAIMS, Need, Part, Plan
 from unlocked.settings import build, flatten
 
 

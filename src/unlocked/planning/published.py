@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Any
 
 from unlocked import fingerprint
 from unlocked._utils import csv_reader
-from unlocked.artifact import formats
-from unlocked.artifact.config import CONFIGS, read_yaml
 from unlocked.errors import DataError, choose
 from unlocked.items.cell import TableCell
+from unlocked.planning import migrations
+from unlocked.planning.config import CONFIGS, read_yaml
 
 if TYPE_CHECKING:  # imports pandas, which would slow down every start of the workflow
     from unlocked.items.table import Table
@@ -80,7 +80,7 @@ def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
     items, values = read_yaml(of), []
     for number, cells in csv_reader.read(path, "published values", COLUMNS, ("value", "deviation")):
         try:
-            values.append(formats.renumber_value(path.stem, checked({name: cells[name] for name in COLUMNS}, items)))
+            values.append(migrations.renumber_value(path.stem, checked({name: cells[name] for name in COLUMNS}, items)))
         except ValueError as error:  # includes SettingError
             raise DataError(f"{path}, line {number}: {error}") from None
     return tuple(values)

@@ -64,7 +64,7 @@ def memory_of_machine() -> int:
 def has_bfloat16(kind: str) -> bool:
     """Return whether a device of this machine (`cpu`, `cuda`, `cuda:1`, ...) supports bfloat16 in hardware."""
     if kind != "cpu":
-        from unlocked.artifact import gpus  # imports torch
+        from unlocked.planning import gpus  # imports torch
 
         return gpus.has_bfloat16(gpus.index_of(kind))
     return not CPU.is_file() or bool(re.search(r"\b(avx512_bf16|amx_bf16|bf16)\b", CPU.read_text()))

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from fractions import Fraction
 
 from unlocked._utils.units import plural
-from unlocked.artifact.config import Scale
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning.config import Scale
 from unlocked.vision import networks
 from unlocked.vision.data import DATASETS
 

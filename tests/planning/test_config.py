@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 import yaml
 
-from unlocked.artifact import config
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning import config
 from unlocked.settings import Settings, Spec, build, flatten, names, nest, plain, setting
 
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]

@@ -24,12 +24,12 @@ from omegaconf.errors import OmegaConfBaseException
 
 from unlocked._utils import paths
 from unlocked._utils.console import say
-from unlocked.artifact import formats, pilot
-from unlocked.artifact.pilot import Cell
 from unlocked.errors import IdleSetting, SettingError, choose, one_line
 from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Paper, PaperScale, Run
+from unlocked.planning import lr_sweep, migrations
+from unlocked.planning.lr_sweep import Cell
 from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting
 
 ROOT = paths.ROOT
@@ -210,21 +210,21 @@ def scale_names() -> list[str]:
 def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
     """Load the scale `name` and apply `overrides`, e.g. `["acid.training.optim.lr=0.05"]`, to its file's values."""
     path = CONFIGS / "scales" / f"{choose('scale', name, scale_names())}.yaml"
-    written = formats.renumber_items(read_yaml(path))
+    written = migrations.renumber_items(read_yaml(path))
     given: Any = OmegaConf.merge(written, from_dotlist(overrides))
     if "${scale." in str(written):  # as items.yaml refers to the scale; files of 0.1.0 did so, too
         given.scale = OmegaConf.merge({key: plain(build(paper.scale, {})) for key, paper in PAPERS.items()}, given)
-    values, idle = formats.scale(container(given), path)
+    values, idle = migrations.scale(container(given), path)
     values.pop("scale", None)
     if idle:
         say(f"scale {name}: these settings have had no effect since 0.2.0: {', '.join(idle)}")
     choices = paths.found(pilot_file(name))
-    chosen = formats.opened(read_yaml(choices), choices) if choices.is_file() else {}
+    chosen = migrations.opened(read_yaml(choices), choices) if choices.is_file() else {}
     papers, cells = {}, {}
     for key, paper in PAPERS.items():
         with inside(key):
             papers[key] = build(paper.scale, values.pop(key, {}))
-            cells[key] = pilot.cells(papers[key], chosen.get(key, {}))
+            cells[key] = lr_sweep.cells(papers[key], chosen.get(key, {}))
     return Scale(build(ScaleHead, values | {"name": name}), papers, cells, "format" not in written)
 
 
@@ -263,10 +263,12 @@ class Bases:
         shared |= {f"runtime.{key}": value for key, value in runtime.items()}
         known = frozenset().union(*(dotted(kind) for kind in paper.kinds))
         if scale.of_0_1_0:
-            gone = {key: value for key, value in shared.items() if key not in known and key in formats.had(paper.key)}
-            formats.refuse_ended(paper.kinds[0], gone)
+            gone = {
+                key: value for key, value in shared.items() if key not in known and key in migrations.had(paper.key)
+            }
+            migrations.refuse_ended(paper.kinds[0], gone)
             shared = {key: value for key, value in shared.items() if key not in gone}
-        shared = {key: formats.RENAMED.get((key, str(value)), value) for key, value in shared.items()}
+        shared = {key: migrations.RENAMED.get((key, str(value)), value) for key, value in shared.items()}
         for key in shared:
             choose("setting", key, known)
         self.shared = shared | {"scale": scale.name}
@@ -284,12 +286,12 @@ class Bases:
         point = {key: value for key, value in point.items() if (key, value) != ("optim.lr", None)}
         kind = self.paper.kind_of({**self.shared, **point})
         if self.scale.of_0_1_0:
-            point, _ = formats.without_idle(kind, point, ())
+            point, _ = migrations.without_idle(kind, point, ())
         if kind not in self._of_kind:
             self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in dotted(kind)}
         settings = self._of_kind[kind] | self._recipe(kind, self._of_kind[kind] | point) | point
         run, _ = fitted(kind, settings, () if self.scale.of_0_1_0 else point)
-        return run if "optim.lr" in point else pilot.tuned(run, self.scale.cells[self.paper.key])
+        return run if "optim.lr" in point else lr_sweep.tuned(run, self.scale.cells[self.paper.key])
 
     def _recipe(self, kind: type[Run], settings: Mapping[str, Any]) -> dict[str, Any]:
         """Return what the paper's recipes set for a run with these settings, except what the scale sets itself."""
@@ -300,7 +302,7 @@ class Bases:
 
 def made(kind: type[Run], flat: Mapping[str, Any]) -> Run:
     """Make a run from settings with dotted names. Raises `SettingError` for one that this kind of run does not have."""
-    formats.refuse_ended(kind, flat)
+    migrations.refuse_ended(kind, flat)
     for key, value in flat.items():
         if key not in dotted(kind):
             beside = [name for name in dotted(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
@@ -348,9 +350,9 @@ def stored_run(values: Mapping[str, Any], changes: Mapping[str, Any], where: Pat
 
     Returns the run and the names of stored settings that were left out because they have no effect on it.
     """
-    flat = {**flatten(formats.opened(values, where)), **changes}
+    flat = {**flatten(migrations.opened(values, where)), **changes}
     kind = kind_in(flat)
-    flat, gone = formats.without_idle(kind, flat, changes)
+    flat, gone = migrations.without_idle(kind, flat, changes)
     run, idle = fitted(kind, flat, changes)
     return run, [*gone, *idle]
 

@@ -7,10 +7,11 @@ from typing import Any
 
 import pytest
 
-from unlocked.artifact import resources, train
-from unlocked.artifact.plan import Plan
-from unlocked.artifact.resources import of_job
+from unlocked.artifact import train
 from unlocked.errors import SettingError
+from unlocked.planning import resources
+from unlocked.planning.plan import Plan
+from unlocked.planning.resources import of_job
 
 
 def test_a_job_asks_for_more_than_its_estimate(tiny_run: Any) -> None:

@@ -7,12 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact import published, workflow
-from unlocked.artifact.plan import Plan
+from unlocked.artifact import workflow
 from unlocked.errors import DataError
 from unlocked.items import latex
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
+from unlocked.planning import published
+from unlocked.planning.plan import Plan
 
 GOOD = 'table_4,AR-SGD,n = 4,94.50,0.1,"a paper, Table 4",2024-05-01'
 Write = Callable[..., None]

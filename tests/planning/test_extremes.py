@@ -16,12 +16,13 @@ from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
 
 from unlocked import cli
-from unlocked.artifact import config, record, resources, train
-from unlocked.artifact.config import ScaleHead
-from unlocked.artifact.plan import Plan
+from unlocked.artifact import record, train
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning import config, resources
+from unlocked.planning.config import ScaleHead
+from unlocked.planning.plan import Plan
 from unlocked.settings import Settings, Spec, dotted, names, specs
 
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]

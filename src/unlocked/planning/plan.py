@@ -16,12 +16,12 @@ from typing import Any
 
 from unlocked import fingerprint
 from unlocked._utils.console import say
-from unlocked.artifact import captions, config, pilot, published
-from unlocked.artifact.config import CONFIGS, Bases, Scale, read_yaml, runtime_names
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale, Run
+from unlocked.planning import captions, config, lr_sweep, published
+from unlocked.planning.config import CONFIGS, Bases, Scale, read_yaml, runtime_names
 from unlocked.settings import Settings, build, flatten, inside, setting
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
@@ -55,7 +55,7 @@ class Need(Settings):
         `regimes` names the training setups if the need itself names none.
         """
         grid = {**self.grid, "seed": self.grid.get("seed", list(seeds))}
-        for regime in [pilot.regime_of(own, name) for name in self.regimes or regimes] or [{}]:
+        for regime in [lr_sweep.regime_of(own, name) for name in self.regimes or regimes] or [{}]:
             for point in expand_grid(grid):
                 yield regime | point
 
@@ -294,7 +294,7 @@ class Plan:
         head = self.scale.head
         cells = [one for one in self.scale.cells[paper] if any(fnmatchcase(one.name, like) for like in patterns)]
         if cells:
-            pilot.check_seeds(head.pilot_seeds, [*head.seeds, *head.claim_seeds, *head.more_seeds])
+            lr_sweep.check_seeds(head.pilot_seeds, [*head.seeds, *head.claim_seeds, *head.more_seeds])
         return {cell.name: [self._add(paper, point) for point in cell.points(head.pilot_seeds)] for cell in cells}
 
     def _base(self, paper: str) -> Bases:
@@ -408,7 +408,7 @@ class Plan:
         deciding = {part.says for part in parts.values() if not part.limit}
         parts = {name: part for name, part in parts.items() if not (part.limit and part.says in deciding)}
         if self.scale.cells[claim.paper]:
-            pilot.check_seeds(head.pilot_seeds, claim.seeds)
+            lr_sweep.check_seeds(head.pilot_seeds, claim.seeds)
         points = (own.translate(experiment) for grid in claim.experiments for experiment in expand_grid(grid))
         needs = [*claim.needs, *(Need(point) for point in points if point is not None)]
         added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
