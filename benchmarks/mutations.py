@@ -53,9 +53,9 @@ TESTS = {  # for every file, the tests that should notice errors in it
     "forward_gradient/guesses": f"{FORWARD}method.py {FORWARD}estimate_reference.py",
     "report/claims": CLAIMS,
     "report/statistics": CLAIMS,
-    "artifact/record": "tests/artifact/test_record.py",
+    "artifact/record": "tests/store/test_record.py",
     "artifact/loop": "tests/artifact/test_loop.py",
-    "artifact/folders": "tests/artifact/test_record.py tests/artifact/test_loop.py tests/artifact/test_train.py",
+    "artifact/folders": "tests/store/test_record.py tests/artifact/test_loop.py tests/artifact/test_train.py",
     "vision/partition": "tests/vision/test_partition.py",
 }
 SWAPS = [(ast.Lt, ast.LtE), (ast.Gt, ast.GtE), (ast.Eq, ast.NotEq), (ast.Is, ast.IsNot), (ast.In, ast.NotIn)]

@@ -29,9 +29,9 @@ import pandas as pd
 import torch
 from hosts import LOOKS, Data, Job
 
-from unlocked.artifact.record import provenance
 from unlocked.gossip import topology
 from unlocked.items import style
+from unlocked.store.record import provenance
 from unlocked.vision.data import load
 
 HERE = Path(__file__).parent

@@ -18,7 +18,7 @@ from typing import Any
 import pandas as pd
 import torch
 
-from unlocked.artifact.record import provenance
+from unlocked.store.record import provenance
 from unlocked.vision.data import Dataset, Split
 
 Rows = list[dict[str, Any]]

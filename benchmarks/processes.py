@@ -29,7 +29,7 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel
 
 from gossip import BATCH, IMAGES, SIZE
-from unlocked.artifact import record, train
+from unlocked.artifact import train
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.clock import Slowdown
 from unlocked.gossip.distributed import rendezvous
@@ -41,6 +41,7 @@ from unlocked.papers.acid import settings as acid
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.papers.acid.tables import distributions
 from unlocked.planning.config import Bases, load_scale
+from unlocked.store import record
 from unlocked.vision.data import Dataset
 
 # Ratios. All runs train on random data without evaluations, with two workers, or with four that sleep for most of the

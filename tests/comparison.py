@@ -9,10 +9,11 @@ from typing import Any
 import pandas as pd
 import pytest
 
-from unlocked.artifact import folders, loop, record, train
-from unlocked.artifact.record import Record
+from unlocked.artifact import loop, train
 from unlocked.errors import Interrupted
 from unlocked.papers.run import Run
+from unlocked.store import integrity, record
+from unlocked.store.record import Record
 
 
 class StopAfter:
@@ -38,7 +39,7 @@ def of_other_code(folder: Path) -> None:
     path = folder / "summary.json"
     summary = json.loads(path.read_text())
     summary["provenance"]["code"] = "older"
-    path.write_text(json.dumps(folders.sealed(summary, folder)))
+    path.write_text(json.dumps(integrity.sealed(summary, folder)))
 
 
 def assert_survives_stops(run: Run, data: Any, folder: Path, stops: int = 2) -> None:

@@ -22,10 +22,10 @@ import pytest
 import yaml
 from hypothesis import settings
 
-from unlocked.artifact import record
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
+from unlocked.store import record
 
 settings.register_profile("steady", deadline=None, derandomize=True, max_examples=40)
 settings.register_profile("many", settings.get_profile("steady"), max_examples=2000)  # for --hypothesis-profile=many

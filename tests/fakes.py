@@ -16,7 +16,7 @@ import pytest
 import wandb
 from matplotlib.figure import Figure as Canvas
 
-from unlocked.artifact import mirror, record
+from unlocked.artifact import mirror
 from unlocked.artifact.build import context_of
 from unlocked.items import output
 from unlocked.items.table import Table
@@ -24,6 +24,7 @@ from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
 from unlocked.report import claims
 from unlocked.report.sources import Sources
+from unlocked.store import record
 
 SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4"]
 END = {"__typename": "PageInfo", "endCursor": None, "hasNextPage": False}  # the last page of a list on W&B's server

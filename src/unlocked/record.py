@@ -1,6 +1,6 @@
 """Reads the records of finished runs, for your own analyses: `load` reads one, `load_all` returns a table of many."""
 
-from unlocked.artifact.record import (  # all but load and load_all are kept for programs written for 0.1.0
+from unlocked.store.record import (
     Record,
     finish_replacing,
     folder_of,
@@ -10,8 +10,8 @@ from unlocked.artifact.record import (  # all but load and load_all are kept for
     partial,
     processor,
     provenance,
-    write,
-)  # fmt: skip
+    write,  # fmt: skip
+)
 
 __all__ = [
     "Record", "finish_replacing", "folder_of", "is_record", "load", "load_all", "partial", "processor", "provenance",

@@ -11,12 +11,13 @@ from typing import Any
 
 import pytest
 
-from unlocked.artifact import folders, warm
+from unlocked.artifact import warm
 from unlocked.artifact.calls import AGAIN, Call
-from unlocked.artifact.folders import folder_of
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
+from unlocked.store import integrity
+from unlocked.store.integrity import folder_of
 
 MakeCall = Callable[..., Call]
 
@@ -139,9 +140,9 @@ def test_touch_and_forcerun_mean_what_they_say(plan: Plan, call: MakeCall, resul
     touching.needs_of_run(first.id)
     assert touching.begin() == {}
     assert call().holds(first.id)
-    folders.count_for(folder, "some later code")
+    integrity.count_for(folder, "some later code")
     assert not call().holds(first.id)
-    folders.count_for(finish(second, results), "some later code")
+    integrity.count_for(finish(second, results), "some later code")
     assert call().holds(second.id)
     path = str(folder / "summary.json")
     for asked, forced in (

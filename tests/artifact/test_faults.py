@@ -21,10 +21,11 @@ import pytest
 from comparison import assert_same_records
 from flow import LITTLE, environment, finish, workflow
 from unlocked import cli
-from unlocked.artifact import mirror, record, train
+from unlocked.artifact import mirror, train
 from unlocked.artifact.workflow import Setup
 from unlocked.errors import StorageError, storage_error
 from unlocked.papers.run import Run
+from unlocked.store import record
 
 pytestmark = pytest.mark.faults
 

@@ -17,7 +17,7 @@ import pytest
 from comparison import assert_same_items, assert_same_records
 from flow import LITTLE, environment, finish, workflow
 from unlocked import seeding
-from unlocked.artifact import record
+from unlocked.store import record
 
 pytestmark = pytest.mark.faults
 

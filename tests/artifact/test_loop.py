@@ -12,13 +12,14 @@ import pytest
 import torch
 
 from comparison import StopAfter, assert_same_record
-from unlocked.artifact import loop, record
-from unlocked.artifact.record import Record
+from unlocked.artifact import loop
 from unlocked.artifact.tracking import Recorder
 from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.seeding import generator
+from unlocked.store import record
+from unlocked.store.record import Record
 
 
 class Walk:
@@ -223,7 +224,7 @@ def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monke
         flushed.append(path.name)
 
     with monkeypatch.context() as patch:
-        patch.setattr(loop.folders, "flush", flush)
+        patch.setattr(loop.integrity, "flush", flush)
         loop.save({"step": 2}, tmp_path)
     assert flushed == ["checkpoint.new", tmp_path.name]
     (newer,) = tmp_path.iterdir()

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact import record, train
+from unlocked.artifact import train
 from unlocked.papers.run import Run
+from unlocked.store import record
 
 WANDB = "5ec7e7" * 6 + "abcd"
 GIVEN = "a secret that the user has given to all nodes"

@@ -20,11 +20,12 @@ import pytest
 
 from comparison import StopAfter, assert_same_record, train_here
 from fakes import WandbServer, wandb_here, wandb_server
-from unlocked.artifact import mirror, record, tracking
-from unlocked.artifact.record import Record
+from unlocked.artifact import mirror, tracking
 from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
+from unlocked.store import record
+from unlocked.store.record import Record
 
 MakeRun = Callable[..., Run]
 WANDB = Path(sys.executable).with_name("wandb")

@@ -14,10 +14,11 @@ import pandas as pd
 import pytest
 
 from comparison import assert_same_record, of_other_code
-from unlocked.artifact import record, train
-from unlocked.artifact.record import Record
+from unlocked.artifact import train
 from unlocked.errors import DataError, SettingError
 from unlocked.papers.run import Run
+from unlocked.store import record
+from unlocked.store.record import Record
 
 MakeRun = Callable[..., Run]
 

@@ -15,9 +15,10 @@ import psutil
 import pytest
 
 from unlocked import fingerprint
-from unlocked.artifact import record, warm
+from unlocked.artifact import warm
 from unlocked.artifact.ask import ADDRESS
 from unlocked.planning.plan import Plan
+from unlocked.store import record
 
 LITTLE = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=20"]
 CODE = """

@@ -19,10 +19,11 @@ import yaml
 
 import flow
 from unlocked import cli
-from unlocked.artifact import record, workflow
+from unlocked.artifact import workflow
 from unlocked.papers import PAPERS
 from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS
+from unlocked.store import record
 
 TINY = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
 TINY_CLAIMS = TINY + (

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
 
 from unlocked import cli
-from unlocked.artifact import record, train
+from unlocked.artifact import train
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -24,6 +24,7 @@ from unlocked.planning import config, resources
 from unlocked.planning.config import ScaleHead
 from unlocked.planning.plan import Plan
 from unlocked.settings import Settings, Spec, dotted, names, specs
+from unlocked.store import record
 
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
 FORWARD = {"paper": "forward_gradient"}

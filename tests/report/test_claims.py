@@ -18,7 +18,6 @@ import scipy.stats
 
 from unlocked import cli
 from unlocked.artifact.build import build, context_of
-from unlocked.artifact.record import HISTORY
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
 from unlocked.items import latex
@@ -32,6 +31,7 @@ from unlocked.report.claims import INCONCLUSIVE, NO_DIFFERENCE, NOT_RUN, NOT_SUP
 from unlocked.report.inference import Effect, Undefined
 from unlocked.report.statistics import Evidence, NotRun
 from unlocked.settings import flatten
+from unlocked.store.record import HISTORY
 
 
 @dataclass(frozen=True)

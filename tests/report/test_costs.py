@@ -9,11 +9,11 @@ import pandas as pd
 import pytest
 
 from unlocked import cli
-from unlocked.artifact.folders import folder_of
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.report import costs
+from unlocked.store.integrity import folder_of
 
 HEADER = "s\th:m:s\tmax_rss\tmax_vms\tmax_uss\tmax_pss\tio_in\tio_out\tmean_load\tcpu_time\n"
 FEW = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4"]

@@ -13,11 +13,11 @@ import pytest
 from fakes import fake_sources
 from unlocked.artifact import build as builds
 from unlocked.artifact import workflow
-from unlocked.artifact.shipped import pack, read
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
 from unlocked.report import redraw, runs
 from unlocked.report.sources import FIGURES
+from unlocked.store.archive import pack, read
 
 WITHOUT_HISTORIES = (  # figures: curves, whose older files lack the number of diverged runs, and a grid; tables
     "acid_disagreement",

@@ -11,11 +11,12 @@ import pandas as pd
 import pytest
 
 from unlocked import cli
-from unlocked.artifact import record, shipped, train
+from unlocked.artifact import train
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
 from unlocked.report import runs
 from unlocked.report.sources import Sources, read_runs
+from unlocked.store import archive, record
 
 FEW = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=2"]
 
@@ -97,7 +98,7 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
     runs.write(here, own)
     assert list(pd.read_csv(own)["run"]) == names[:3]
     assert own.read_text().startswith(path.read_text())
-    packed = [line["summary"]["run_id"] for line, _ in shipped.read(own.with_suffix(".zip"))]
+    packed = [line["summary"]["run_id"] for line, _ in archive.read(own.with_suffix(".zip"))]
     assert packed == names[:3]
     assert list(pd.read_csv(runs.write(here, tmp_path / "here.csv"))["run"]) == names[2:3]
 
@@ -114,7 +115,7 @@ def test_a_call_with_fewer_seeds_takes_nothing_out(tmp_path: Path) -> None:
     runs.write(Sources(whole, tmp_path, tmp_path), path)
     runs.write(Sources(Plan("quick", ["seeds=[0]"], {"wandb": "disabled"}), tmp_path, tmp_path), path)
     assert len(pd.read_csv(path)) == 2
-    assert len([*shipped.read(path.with_suffix(".zip"))]) == 2
+    assert len([*archive.read(path.with_suffix(".zip"))]) == 2
 
 
 def test_a_table_that_a_spreadsheet_saved_is_the_same_table(path: Path, tmp_path: Path) -> None:

@@ -12,13 +12,13 @@ import pytest
 
 from fakes import fake_sources
 from unlocked import cli
-from unlocked.artifact import shipped
-from unlocked.artifact.record import folder_of
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.report import page, runs
 from unlocked.report.sources import Sources, read_runs, show
+from unlocked.store import archive
+from unlocked.store.record import folder_of
 
 FIGURES = ROOT / "paper_figures"
 ONLY_SHIPPED = Path("paper_figures")  # in the folder of the tests, without the scales that a user has built
@@ -70,7 +70,7 @@ def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Pat
 @pytest.mark.parametrize("scale", ["reduced", "photographs"])
 def test_shipped_histories_are_those_of_the_table(scale: str) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
-    packed = shipped.read(FIGURES / scale / "runs.zip")
+    packed = archive.read(FIGURES / scale / "runs.zip")
     digests = {line["summary"]["run_id"]: runs.digest(history) for line, history in packed}
     assert digests
     assert digests == read_runs(FIGURES / scale / "runs.csv")["history"][[*digests]].to_dict()

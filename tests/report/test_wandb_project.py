@@ -12,11 +12,12 @@ from wandb_workspaces.reports.v2.internal import Spec
 from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 
 from fakes import SMALL, fake_record, fake_sources, wandb_here
-from unlocked.artifact import mirror, shipped
+from unlocked.artifact import mirror
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
 from unlocked.report import mirrors, runs, summary, wandb
 from unlocked.report.sources import FIGURES, Sources, read_runs
+from unlocked.store import archive
 
 
 @pytest.fixture(scope="module")
@@ -29,12 +30,12 @@ def three(made, tmp_path):
     """Sources of three runs: one shipped with its history, one trained again with another result, one only listed."""
     own = Sources(made.plan, tmp_path / "results", shutil.copytree(made.figures, tmp_path / "figures"))
     runs.table(made).head(3).to_csv(own.table_of_runs, index=False)
-    shipped.pack(made.records[:1], own.shipped_runs)
+    archive.pack(made.records[:1], own.shipped_runs)
     again = [
         dataclasses.replace(one, history=one.history.assign(value=0.75), summary=one.summary | {"metrics": {}})
         for one in made.records
     ]
-    shipped.pack(again[:2], own.figures / "retrained" / "quick.zip")
+    archive.pack(again[:2], own.figures / "retrained" / "quick.zip")
     return own
 
 
@@ -104,7 +105,7 @@ def test_runs_without_shipped_histories_are_marked(three, made, monkeypatch, tmp
 
 def test_a_diverged_run_is_uploaded_but_counts_in_no_mean(three, made, monkeypatch, tmp_path):
     lost = dataclasses.replace(made.records[1], summary=made.records[1].summary | {"status": "diverged"})
-    shipped.pack([made.records[0], lost], three.shipped_runs)
+    archive.pack([made.records[0], lost], three.shipped_runs)
     assert uploaded(three, monkeypatch, tmp_path)[lost.run_id]["summary"]["status"] == "diverged"
     assert "Not shown: 1 run that diverged" in wandb.write(three)[0].read_text()
 

@@ -24,13 +24,14 @@ import pytest
 
 from fakes import SMALL, fake_sources, wandb_here
 from unlocked import cli
-from unlocked.artifact import mirror, shipped
-from unlocked.artifact.record import folder_of
+from unlocked.artifact import mirror
 from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import PANELS, Item, Plan
 from unlocked.report import mirrors, summary, wandb
 from unlocked.report.sources import Sources, show
+from unlocked.store import archive
+from unlocked.store.record import folder_of
 
 library = pytest.importorskip("wandb_workspaces.reports.v2", reason="wandb-workspaces is not installed")
 Spec = dict[str, Any]
@@ -222,7 +223,7 @@ def few(sources: Sources, tmp_path: Path) -> Sources:
     first, shipped_one, last = sources.records[0], sources.records[1], sources.records[-1]
     own = Sources(sources.plan, tmp_path / "results", tmp_path / "figures")
     shutil.copytree(sources.figures, own.figures)
-    shipped.pack([shipped_one], own.table_of_runs.with_suffix(".zip"))
+    archive.pack([shipped_one], own.table_of_runs.with_suffix(".zip"))
     for one in (first, last):
         folder = folder_of(own.results, one.run)
         shutil.copytree(one.folder, folder, ignore=shutil.ignore_patterns("wandb"))

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 
 import pandas as pd
 
-from unlocked.artifact import record
 from unlocked.planning.plan import Claim
 from unlocked.report import claims as today
 from unlocked.report.claims import COLUMNS, bounds, combined, conditions, threshold
+from unlocked.store import record
 
 __all__ = ["COLUMNS", "as_text", "bounds", "combined", "conditions", "table", "threshold"]
 

@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterable
 from pathlib import Path
 
-from unlocked.artifact.folders import folder_of, summary_of
 from unlocked.errors import SettingError, named
 from unlocked.papers.run import Run
 from unlocked.planning import config
+from unlocked.store.integrity import folder_of, summary_of
 
 
 def read_list(path: Path) -> list[tuple[Run, list[str]]]:

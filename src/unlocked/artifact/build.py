@@ -8,7 +8,6 @@ import pkgutil
 from collections.abc import Iterable
 from pathlib import Path
 
-from unlocked.artifact import record
 from unlocked.items import output
 from unlocked.items.context import Context, note_of_copies, note_of_rate
 from unlocked.items.frames import Frames
@@ -17,6 +16,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
+from unlocked.store import record
 
 
 def records_there(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:

@@ -14,10 +14,11 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
-from unlocked.artifact import folders, warm
+from unlocked.artifact import warm
 from unlocked.errors import choose
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Item, Plan
+from unlocked.store import integrity
 
 AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
 EVERY = "*"  # value of that variable for all runs
@@ -46,7 +47,7 @@ class Call:
         }  # a workflow that imports this one can rename them
         on_cpu = plan.runtime.get("device", "cpu") == "cpu"
         self.forks = on_cpu and plan.runtime.get("threads", 1) == 1  # whether jobs are forks of the preloaded process
-        self.holds = functools.cache(lambda name: folders.holds(self.folder(name), plan.runs[name]))
+        self.holds = functools.cache(lambda name: integrity.holds(self.folder(name), plan.runs[name]))
         self.listen, self.start_early = functools.cache(lambda: warm.listen(plan)), functools.cache(self._start_early)
         self.forced = functools.cache(self._forced)
         if not workflow.is_main_process:  # in a cluster job, whose runs share one preloaded process
@@ -56,7 +57,7 @@ class Call:
 
     def folder(self, name: str) -> Path:
         """Return the folder of a run's record."""
-        return folders.folder_of(self.results, self.plan.runs[name])
+        return integrity.folder_of(self.results, self.plan.runs[name])
 
     def summaries(self, runs: Iterable[str]) -> list[str]:
         """Return the `summary.json` paths of runs, the files by which Snakemake tracks records."""
@@ -68,7 +69,7 @@ class Call:
         Release 0.1.0 named the folders of records differently. The path of such a record contains `/./`, so that it
         matches no rule's output and Snakemake does not try to make it.
         """
-        if (place := folders.actual(folder)) != folder and self.holds(folder.name):
+        if (place := integrity.actual(folder)) != folder and self.holds(folder.name):
             return f"{place.parent}/./{place.name}/summary.json"
         return str(folder / "summary.json")
 
@@ -84,7 +85,7 @@ class Call:
             self._make_again(self.summaries([name]))
             self.start_early()
             if self.workflow.touch and not self.workflow.dryrun:
-                folders.count_for(self.folder(name), self.plan.runs[name].code)
+                integrity.count_for(self.folder(name), self.plan.runs[name].code)
         return [str(self.results / "data" / f"{data.name}.json")] if data else []
 
     def needs_of_item(self, item: Item, files: Iterable[str]) -> Callable[[Any], list[str]]:

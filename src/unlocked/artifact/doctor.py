@@ -27,7 +27,6 @@ import torch
 from unlocked import launcher
 from unlocked._utils import paths
 from unlocked._utils.units import human_bytes, human_time
-from unlocked.artifact.folders import existing_part
 from unlocked.errors import DataError, one_line
 from unlocked.fingerprint import source_index
 from unlocked.papers import PAPERS
@@ -35,6 +34,7 @@ from unlocked.papers.run import OVERHEAD
 from unlocked.planning import gpus
 from unlocked.planning.config import ROOT, SCALES
 from unlocked.planning.plan import Plan
+from unlocked.store.integrity import existing_part
 from unlocked.vision import data, models
 
 CLUSTER = "snakemake-executor-plugin-slurm"

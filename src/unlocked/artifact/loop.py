@@ -15,12 +15,12 @@ import torch
 
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.artifact import folders, record
 from unlocked.artifact.tracking import Recorder
 from unlocked.errors import Interrupted, named
 from unlocked.fingerprint import history
 from unlocked.papers.base import Training
 from unlocked.planning import migrations
+from unlocked.store import integrity, record
 
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset
@@ -87,7 +87,7 @@ class Checkpoint:
         """
         for path in sorted(self.folder.glob("checkpoint-*.pt"), key=lambda path: path.stat().st_mtime, reverse=True):
             if path.name != name_of(path):
-                folders.set_aside(path, "its content is not what was written")
+                integrity.set_aside(path, "its content is not what was written")
                 continue
             try:
                 state = migrations.opened(torch.load(path, map_location="cpu", weights_only=True), path)
@@ -97,7 +97,7 @@ class Checkpoint:
             except (MemoryError, OSError, torch.OutOfMemoryError, migrations.Newer):  # not caused by the file
                 raise
             except Exception as error:
-                folders.set_aside(path, named(error))
+                integrity.set_aside(path, named(error))
                 raise Unusable from error
         self.tell_of_0_1_0()
         return 0, 0
@@ -155,9 +155,9 @@ def save(state: dict[str, Any], folder: Path) -> None:
     new, older = folder / "checkpoint.new", list(folder.glob("checkpoint-*.pt"))
     new.open("wb").close()  # raises a specific error if the file cannot be written; torch.save does not
     torch.save(state, new)
-    folders.flush(new)
+    integrity.flush(new)
     whole = new.replace(folder / name_of(new))
-    folders.flush(folder)
+    integrity.flush(folder)
     for path in older:
         if path != whole:
             path.unlink(missing_ok=True)
@@ -165,4 +165,4 @@ def save(state: dict[str, Any], folder: Path) -> None:
 
 def name_of(path: Path) -> str:
     """Return the name of a checkpoint file, which contains a digest of its content."""
-    return f"checkpoint-{folders.digest(path)[:32]}.pt"
+    return f"checkpoint-{integrity.digest(path)[:32]}.pt"

@@ -28,10 +28,10 @@ from pathlib import Path
 from typing import Any
 
 from unlocked._utils.console import say
-from unlocked.artifact.folders import unsealed
-from unlocked.artifact.record import Record, partial, provenance
 from unlocked.errors import choose, one_line
 from unlocked.papers.run import Run, Runtime
+from unlocked.store.integrity import unsealed
+from unlocked.store.record import Record, partial, provenance
 
 THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B
 SECONDS_TO_UPLOAD = 120  # time limit at the end of a run; the rest stays on disk and can be uploaded later

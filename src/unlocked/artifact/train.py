@@ -22,16 +22,17 @@ import torch
 from unlocked import launcher
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.artifact import allocator, folders, loop, record
-from unlocked.artifact.folders import locked
+from unlocked.artifact import allocator, loop
 from unlocked.artifact.mirror import mode_of, share_wandb
-from unlocked.artifact.record import folder_of
 from unlocked.artifact.tracking import Recorder, Stop
 from unlocked.errors import Interrupted, SettingError, storage_error
 from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
 from unlocked.seeding import deterministic_kernels
+from unlocked.store import integrity, record
+from unlocked.store.integrity import locked
+from unlocked.store.record import folder_of
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 
@@ -129,9 +130,9 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         with suppress(OSError):
             folder.rmdir()  # Snakemake creates an empty folder before the job
         record.finish_replacing(folder)
-        if folders.holds(folder, run):
+        if integrity.holds(folder, run):
             return False
-        if (older := folders.actual(folder)) != folder:
+        if (older := integrity.actual(folder)) != folder:
             say(f"{run.id} is trained again: today's code gives other results than 0.1.0, which wrote {older}")
         record.set_damaged_aside(folder)
         if (seconds := run.estimate().seconds) > 60:
@@ -175,7 +176,7 @@ def train(
     runs = [run.of_data_there() for run in runs]
     where = launcher.place()
     for run in runs if again and not (where and where.rank) else ():
-        folders.count_for(folder_of(results, run), "")
+        integrity.count_for(folder_of(results, run), "")
         record.kept(folder_of(results, run)).unlink(missing_ok=True)
     if where is None:
         return train_here(runs, results, items or {})
@@ -196,7 +197,7 @@ def train_here(runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[
 
     All devices and data sets are checked before the first training. Only one data set is in memory at a time.
     """
-    waiting = list({run.id: run for run in runs if not folders.holds(folder_of(results, run), run)}.values())
+    waiting = list({run.id: run for run in runs if not integrity.holds(folder_of(results, run), run)}.values())
     for run in waiting:
         run.check()  # against the images found on this machine
         check_machine(run)

@@ -24,7 +24,6 @@ from unlocked._utils import paths
 from unlocked._utils.console import say as say
 from unlocked.artifact import scheduler, targets, terminal
 from unlocked.artifact.calls import Call
-from unlocked.artifact.folders import existing_part, refuse_impossible
 from unlocked.artifact.progress import Progress as Progress
 from unlocked.artifact.progress import what_to_open as what_to_open
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
@@ -34,6 +33,7 @@ from unlocked.planning import config, published
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, of_job
 from unlocked.settings import Settings, build, dotted, setting
+from unlocked.store.integrity import existing_part, refuse_impossible
 
 STARTED = time.time()
 FULL_BYTES = 2**20  # free space below which a disk counts as full

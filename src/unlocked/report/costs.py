@@ -14,13 +14,13 @@ from pathlib import Path
 import pandas as pd
 
 from unlocked._utils.units import plural
-from unlocked.artifact.folders import folder_of, summary_of
 from unlocked.errors import DataError
 from unlocked.items.table import NONE
 from unlocked.papers.run import Run
 from unlocked.planning import resources
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import Sources
+from unlocked.store.integrity import folder_of, summary_of
 from unlocked.vision.networks import NETWORKS
 
 TAKEN = ["s", "cpu_time", "max_rss"]  # benchmark columns: wall and CPU time in seconds, peak memory in MB

@@ -17,7 +17,6 @@ import pandas as pd
 
 from unlocked._utils import paths
 from unlocked._utils.units import plural
-from unlocked.artifact.record import Record, frames
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture
 from unlocked.papers.acid.comparisons import EARLIER
@@ -27,6 +26,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import claims, costs, overview
 from unlocked.report.runs import group
 from unlocked.report.sources import FIGURES, SUMS, Sources
+from unlocked.store.record import Record, frames
 
 PICTURE = paths.ROOT / "docs" / "overview.png"
 

@@ -20,9 +20,9 @@ import psutil
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
 from unlocked.artifact import mirror
-from unlocked.artifact.record import Record
 from unlocked.errors import DataError
 from unlocked.report.sources import Sources
+from unlocked.store.record import Record
 
 WANDB = [sys.executable, "-m", "wandb"]
 PART = 200  # number of runs in one call of `wandb sync`, and between two lines of progress

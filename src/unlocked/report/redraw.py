@@ -17,8 +17,6 @@ import pandas as pd
 
 from unlocked._utils.console import say
 from unlocked.artifact import build as builds
-from unlocked.artifact import shipped
-from unlocked.artifact.record import Record, frames
 from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.items.context import Context
@@ -26,6 +24,8 @@ from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report.sources import FIGURES, Sources
+from unlocked.store import archive
+from unlocked.store.record import Record, frames
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
@@ -68,7 +68,7 @@ def known_runs(item: Item, sources: Sources) -> list[Record]:
     runs = {name: sources.plan.runs[name] for name in item.runs}
     found = {one.run_id: one for one in builds.records_there(runs, sources.plan, sources.results)}
     missing = {name: run for name, run in runs.items() if name not in found}
-    found |= {one.run_id: one for one in shipped.records(sources.shipped_runs, sources.results, missing)}
+    found |= {one.run_id: one for one in archive.records(sources.shipped_runs, sources.results, missing)}
     return [found[name] for name in runs if name in found]
 
 

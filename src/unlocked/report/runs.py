@@ -18,8 +18,6 @@ import pandas as pd
 import scipy.stats
 
 from unlocked._utils.units import plural
-from unlocked.artifact import shipped
-from unlocked.artifact.record import Record
 from unlocked.errors import DataError
 from unlocked.items.output import atomically
 from unlocked.papers.run import Run
@@ -27,6 +25,8 @@ from unlocked.planning import migrations
 from unlocked.planning.plan import Plan
 from unlocked.report.inference import FEWEST, summarise
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
+from unlocked.store import archive
+from unlocked.store.record import Record
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
 MEASURED_TIME = ("seconds", "bytes")  # prefixes of metrics that measure the machine
@@ -82,7 +82,7 @@ def write(sources: Sources, path: Path) -> Path:
         earlier["items"] = [*map(" ".join, readers)]
         own = pd.concat([own, earlier]) if len(earlier) else own
         records |= {one.run_id: one for one in (*whole.finished, *sources.finished)}
-    shipped.pack(sorted(records.values(), key=lambda one: places[one.run_id]), path.with_suffix(".zip"))
+    archive.pack(sorted(records.values(), key=lambda one: places[one.run_id]), path.with_suffix(".zip"))
     own = own.sort_values("run", key=lambda names: names.map(places))
     return atomically(path, lambda whole: own.to_csv(whole, index=False, lineterminator="\n"))
 
@@ -95,7 +95,7 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     path, plan = sources.shipped_runs if path == SHIPPED else path.with_suffix(".zip"), sources.plan
     if not path.is_file():
         raise DataError(f"{path}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
-    made = shipped.take_up(path, sources.results, plan.runs)
+    made = archive.take_up(path, sources.results, plan.runs)
     return f"{plural(len(made), 'run')} of {path} restored in {sources.results}"
 
 

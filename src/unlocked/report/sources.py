@@ -19,7 +19,6 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils import csv_reader, paths
-from unlocked.artifact import record, shipped
 from unlocked.artifact.build import records_there
 from unlocked.errors import DataError, named
 from unlocked.items.context import facts
@@ -30,6 +29,7 @@ from unlocked.planning import migrations
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
+from unlocked.store import archive, record
 from unlocked.vision.data import DATASETS
 
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
@@ -170,13 +170,13 @@ class Sources:
 
     @property
     def shipped_runs(self) -> Path:
-        """Path of the file with all records of the scale, see `artifact.shipped`."""
+        """Path of the file with all records of the scale, see `store.archive`."""
         return self.table_of_runs.with_suffix(".zip")
 
     @cached_property
     def finished(self) -> list[record.Record]:
         """The plan's finished runs with their histories, from records here or else from shipped ones."""
-        return [*self.records, *shipped.records(self.shipped_runs, self.results, self.planned_but(self.records))]
+        return [*self.records, *archive.records(self.shipped_runs, self.results, self.planned_but(self.records))]
 
     @cached_property
     def retrained(self) -> dict[str, record.Record]:
@@ -186,7 +186,7 @@ class Sources:
         Their folders are not those of records, so that their W&B runs never pass for those of a later training.
         """
         scale = self.plan.scale.name
-        found = shipped.records(self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished))
+        found = archive.records(self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished))
         return {one.run_id: replace(one, folder=self.results / scale / "retrained" / one.run_id) for one in found}
 
     @cached_property

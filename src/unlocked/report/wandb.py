@@ -20,7 +20,6 @@ import pandas as pd
 from unlocked._utils.console import say
 from unlocked._utils.units import human_bytes, plural
 from unlocked.artifact import mirror
-from unlocked.artifact.record import Record
 from unlocked.errors import DataError, SettingError
 from unlocked.items.output import write_text
 from unlocked.items.table import Table
@@ -28,6 +27,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning.plan import CLAIMS, Item
 from unlocked.report import claims, mirrors, summary
 from unlocked.report.sources import Sources, show
+from unlocked.store.record import Record
 
 X_AXIS = {"over_epochs": "epoch", "over_time": "virtual_time", "over_log_time": "virtual_time"}  # by kind of panel
 LOGARITHMIC = ("loss", "distance", "error", "norm")  # metrics with these words in their names get a logarithmic axis

@@ -9,10 +9,10 @@ from typing import Any
 from torch import Tensor
 
 from comparison import train_here
-from unlocked.artifact import record
 from unlocked.papers import PAPERS
 from unlocked.papers.forward_gradient.training import ForwardTraining
 from unlocked.planning import config
+from unlocked.store import record
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 

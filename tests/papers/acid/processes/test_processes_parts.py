@@ -15,9 +15,10 @@ import torch
 from driving import Short, Started, check_accounts, drive
 
 from unlocked import launcher
-from unlocked.artifact import record, train
+from unlocked.artifact import train
 from unlocked.errors import SettingError
 from unlocked.papers.acid.processes.training import ProcessTraining
+from unlocked.store import record
 
 
 def test_place_is_read_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,8 +8,8 @@ from test_record import history, summary
 
 from comparison import assert_same_record
 from unlocked._utils import paths
-from unlocked.artifact import record, shipped
 from unlocked.errors import DataError
+from unlocked.store import archive, record
 
 
 @pytest.fixture
@@ -19,12 +19,12 @@ def packed(tiny_run, results):
     for run in runs:
         record.write(record.folder_of(results, run), run, history(), summary(run))
     records = [record.load(record.folder_of(results, run)) for run in runs]
-    return {run.id: run for run in runs}, records, shipped.pack(records, results / "runs.zip")
+    return {run.id: run for run in runs}, records, archive.pack(records, results / "runs.zip")
 
 
 def test_records_are_the_same_on_a_new_disk(packed, tmp_path):
     runs, records, path = packed
-    assert shipped.take_up(path, tmp_path, runs) == [*runs]
+    assert archive.take_up(path, tmp_path, runs) == [*runs]
     for one in records:
         again = record.load(record.folder_of(tmp_path, runs[one.folder.name]))
         assert_same_record(again, one)
@@ -36,42 +36,42 @@ def test_records_are_the_same_on_a_new_disk(packed, tmp_path):
 def test_only_what_is_wanted_and_missing_is_made(packed, tmp_path):
     runs, _, path = packed
     first, second = runs
-    assert shipped.take_up(path, tmp_path, {first: runs[first]}) == [first]
-    assert shipped.take_up(path, tmp_path, runs) == [second]
-    assert shipped.take_up(path, tmp_path, runs) == []
-    assert shipped.take_up(tmp_path / "none.zip", tmp_path / "new", runs) == []
+    assert archive.take_up(path, tmp_path, {first: runs[first]}) == [first]
+    assert archive.take_up(path, tmp_path, runs) == [second]
+    assert archive.take_up(path, tmp_path, runs) == []
+    assert archive.take_up(tmp_path / "none.zip", tmp_path / "new", runs) == []
 
 
 def test_the_same_records_give_the_same_bytes(packed, tmp_path):
     _, records, path = packed
-    assert shipped.pack(records, tmp_path / "again.zip").read_bytes() == path.read_bytes()
+    assert archive.pack(records, tmp_path / "again.zip").read_bytes() == path.read_bytes()
 
 
 def test_the_folder_and_account_of_the_author_are_not_passed_on(packed, tmp_path):
     runs, (one, _), _ = packed
     passed_on = replace(one.run.runtime, threads=3)
     own = replace(passed_on, data_root="/scratch/images", wandb_entity="lab", wandb_project="draft")
-    path = shipped.pack([replace(one, run=replace(one.run, runtime=own))], tmp_path / "own.zip")
-    shipped.take_up(path, tmp_path, runs)
+    path = archive.pack([replace(one, run=replace(one.run, runtime=own))], tmp_path / "own.zip")
+    archive.take_up(path, tmp_path, runs)
     assert record.load(record.folder_of(tmp_path, one.run)).run.runtime == passed_on
 
 
 @pytest.mark.parametrize("name", ["reduced/runs.zip", "photographs/runs.zip", "retrained/reduced.zip"])
 def test_shipped_runs_read_their_data_from_the_default_folder(name):
-    assert {line["settings"]["runtime"]["data_root"] for line, _ in shipped.read(paths.FIGURES / name)} == {"data"}
+    assert {line["settings"]["runtime"]["data_root"] for line, _ in archive.read(paths.FIGURES / name)} == {"data"}
 
 
 def test_a_file_that_cannot_be_read_is_named(packed, tmp_path):
     runs, _, path = packed
     (tmp_path / "runs.zip").write_bytes(path.read_bytes()[:-100])
     with pytest.raises(DataError, match=r"runs.zip: cannot be read"):
-        shipped.take_up(tmp_path / "runs.zip", tmp_path, runs)
+        archive.take_up(tmp_path / "runs.zip", tmp_path, runs)
     with zipfile.ZipFile(tmp_path / "later.zip", "w") as archive:
-        archive.writestr(shipped.SETTINGS, '{"format": 99}')
+        archive.writestr(archive.SETTINGS, '{"format": 99}')
     with pytest.raises(DataError, match="format 99, of a later version"):
-        shipped.take_up(tmp_path / "later.zip", tmp_path, runs)
+        archive.take_up(tmp_path / "later.zip", tmp_path, runs)
 
 
 def test_no_record_makes_an_empty_file(tmp_path):
-    path = shipped.pack([], tmp_path / "runs.zip")
-    assert [*shipped.read(path)] == []
+    path = archive.pack([], tmp_path / "runs.zip")
+    assert [*archive.read(path)] == []

@@ -19,9 +19,9 @@ import torch
 
 from comparison import of_other_code
 from unlocked import record as public
-from unlocked.artifact import folders, record
 from unlocked.errors import DataError
 from unlocked.papers.run import Run
+from unlocked.store import integrity, record
 
 MakeRun = Callable[..., Run]
 
@@ -74,7 +74,7 @@ def test_round_trip(written: Path, run: Run) -> None:
     """Settings, history (with its types) and summary are read as they were written, from `<scale>/<paper>/<run id>`."""
     one = public.load(str(written))
     assert written.parts[-3:] == ("quick", "acid", run.id)
-    assert (one.run, one.summary) == (run, folders.sealed(summary(run), written))
+    assert (one.run, one.summary) == (run, integrity.sealed(summary(run), written))
     pd.testing.assert_frame_equal(one.history, history().astype(record.HISTORY), check_dtype=False)
     types = {name: str(dtype) for name, dtype in one.history.dtypes.items()}
     assert types | {"metric": "string"} == record.HISTORY
@@ -180,7 +180,7 @@ def edit_summary(folder: Path, *lost: str) -> None:
     values = json.loads((folder / "summary.json").read_text())
     values = {key: value for key, value in values.items() if key not in lost}
     if "digest" not in lost:
-        values["digest"] = folders.digest_of_summary(values)
+        values["digest"] = integrity.digest_of_summary(values)
     (folder / "summary.json").write_text(json.dumps(values))
 
 
@@ -226,7 +226,7 @@ def test_a_record_is_on_disk_before_it_is_one(run: Run, results: Path, monkeypat
         assert checkpoint.exists()
         assert all(path.exists() for path in paths)
 
-    monkeypatch.setattr(folders, "flush", flush)
+    monkeypatch.setattr(integrity, "flush", flush)
     record.write(folder, run, history(), summary(run))
     assert order == [["config.yaml", "history.parquet", "summary.json.new"], [f"{run.id}.partial"]]
     assert not list(results.rglob("checkpoint*"))
@@ -238,7 +238,7 @@ def test_files_and_names_are_flushed(tmp_path: Path, monkeypatch: pytest.MonkeyP
     flushed, inodes = [], [path.stat().st_ino for path in (tmp_path / "file", tmp_path)]
     monkeypatch.setattr(os, "fsync", lambda descriptor: flushed.append(os.fstat(descriptor).st_ino))
     before = len(os.listdir("/dev/fd"))
-    folders.flush(tmp_path / "file", tmp_path)
+    integrity.flush(tmp_path / "file", tmp_path)
     assert flushed == inodes
     assert len(os.listdir("/dev/fd")) == before
 

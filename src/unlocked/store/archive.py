@@ -18,13 +18,13 @@ from typing import Any
 import pandas as pd
 from pyarrow import parquet
 
-from unlocked.artifact import record
-from unlocked.artifact.folders import unsealed
-from unlocked.artifact.record import HISTORY, Record
 from unlocked.errors import DataError, named
 from unlocked.items.output import atomically
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
+from unlocked.store import record
+from unlocked.store.integrity import unsealed
+from unlocked.store.record import HISTORY, Record
 
 FORMAT = 1  # version of the file format, stored in the first line of `runs.jsonl`
 SETTINGS, HISTORIES = "runs.jsonl", "histories.parquet"

@@ -9,13 +9,14 @@ import pytest
 import yaml
 
 from unlocked import record as public
-from unlocked.artifact import folders, record, train
+from unlocked.artifact import train
 from unlocked.errors import DataError
 from unlocked.fingerprint import history
 from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
 from unlocked.report import claims, sources
 from unlocked.settings import flatten, nest
+from unlocked.store import integrity, record
 
 STORED = Path(__file__).parents[1] / "stored"
 FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
@@ -106,7 +107,7 @@ def test_a_checkpoint_goes_on(
 def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
     """A record of a later version gives a one-line error; it is not treated as damaged, which would repeat the run."""
     folder = shutil.copytree(FOLDERS[-1], tmp_path / FOLDERS[-1].name)
-    run, summary = record.load(folder).run, folders.summary_of(folder)
+    run, summary = record.load(folder).run, integrity.summary_of(folder)
     (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.FORMAT + 1}))
     for use in (lambda: record.load(folder), lambda: record.current(folder, run)):
         with pytest.raises(DataError, match=r"has format 3, and this version reads 1 to 2: update unlocked$"):

@@ -29,15 +29,15 @@ from omegaconf import DictConfig, OmegaConf
 
 from unlocked._utils import paths
 from unlocked._utils.console import say
-from unlocked.artifact import folders
-from unlocked.artifact.folders import current as current
-from unlocked.artifact.folders import folder_of as folder_of
 from unlocked.errors import DataError
 from unlocked.fingerprint import source_index
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
 from unlocked.planning import config, migrations
 from unlocked.settings import flatten
+from unlocked.store import integrity
+from unlocked.store.integrity import current as current
+from unlocked.store.integrity import folder_of as folder_of
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 HISTORY = {
@@ -144,13 +144,13 @@ def write(folder: Path, run: Run, history: pd.DataFrame, summary: dict[str, Any]
     settings = {"format": migrations.FORMAT} | run.settings()
     (working / "config.yaml").write_text(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     history.astype(HISTORY).to_parquet(working / "history.parquet", index=False)
-    summary = folders.sealed(summary, working)
+    summary = integrity.sealed(summary, working)
     (working / "summary.json.new").write_text(json.dumps(summary, indent=1, sort_keys=True) + "\n")
     if kept(folder).parent.is_dir():
         shutil.copyfile(working / "summary.json.new", kept(folder))
-    folders.flush(*(working / name for name in (*folders.FILES, "summary.json.new")))
+    integrity.flush(*(working / name for name in (*integrity.FILES, "summary.json.new")))
     (working / "summary.json.new").replace(working / "summary.json")
-    folders.flush(working)
+    integrity.flush(working)
     finish_replacing(folder)
 
 
@@ -159,8 +159,8 @@ def has_lost_its_summary(folder: Path) -> bool:
     if not (folder / "summary.json").exists():
         return True
     with suppress(ValueError):
-        summary = folders.summary_of(folder)
-        return summary.get("digest") == folders.digest_of_summary(summary) and folders.damage(folder) is not None
+        summary = integrity.summary_of(folder)
+        return summary.get("digest") == integrity.digest_of_summary(summary) and integrity.damage(folder) is not None
     return False
 
 
@@ -173,9 +173,9 @@ def finish_replacing(folder: Path) -> None:
     working = partial(folder)
     if folder.exists() and kept(folder).is_file() and has_lost_its_summary(folder):
         shutil.copyfile(kept(folder), folder / "summary.json")
-        if folders.damage(folder) is None:
+        if integrity.damage(folder) is None:
             say(f"{folder.name}: its summary was missing and has been restored; to train the run again, use --forcerun")
-    if (working / "summary.json").is_file() and folders.damage(working) is None:
+    if (working / "summary.json").is_file() and integrity.damage(working) is None:
         for path in working.glob("checkpoint*"):  # a finished run does not need them
             path.unlink()
         if folder.exists():
@@ -186,16 +186,16 @@ def finish_replacing(folder: Path) -> None:
 
 def load(folder: str | Path) -> Record:
     """Read a record of any release. Raises `DataError` if it is missing, unfinished or damaged."""
-    folder = folders.actual(Path(folder))
+    folder = integrity.actual(Path(folder))
     if not (folder / "summary.json").is_file():
         state = "is unfinished: run the workflow again" if partial(folder).exists() else "does not exist"
         raise DataError(f"record {folder} {state}")
     try:
-        if (wrong := folders.damage(folder)) is not None:
+        if (wrong := integrity.damage(folder)) is not None:
             raise ValueError(wrong)
         run = run_of(folder)
         history = pd.read_parquet(folder / "history.parquet")
-        summary = migrations.summary(folders.summary_of(folder), run)
+        summary = migrations.summary(integrity.summary_of(folder), run)
         history["metric"] = history["metric"].replace(migrations.METRICS)
         jsonschema.Draft202012Validator(SCHEMA).validate(summary)
         summary = summary | {"metrics": migrations.Metrics(summary["metrics"])}
@@ -221,7 +221,7 @@ def run_of(folder: Path) -> Run:
 
 def is_record(folder: Path) -> bool:
     named = re.search(r"-[0-9a-f]{8}$", folder.name) and not folder.name.startswith("damaged-")
-    return bool(named) and (folders.actual(folder) / "summary.json").is_file()
+    return bool(named) and (integrity.actual(folder) / "summary.json").is_file()
 
 
 def readable(folders: Iterable[Path]) -> Iterator[Record]:
@@ -254,8 +254,8 @@ def summary_by_place(summary: Mapping[str, Any]) -> dict[str, Any]:
 
 def set_damaged_aside(folder: Path) -> None:
     """Rename a damaged record, so that a new one can take its place. The caller must hold the run's lock."""
-    if folder.exists() and (wrong := folders.damage(folder)) is not None:
-        folders.set_aside(folder, wrong)
+    if folder.exists() and (wrong := integrity.damage(folder)) is not None:
+        integrity.set_aside(folder, wrong)
 
 
 @functools.cache
