@@ -38,7 +38,7 @@ SLOW = (
     "every_part_finds_its_runs", "the_items_show_every_part", "claims_can_be_judged_before_anything_is_trained",
     "the_command_prints_table_and_json", "the_readme_shows_the_verdicts_that_are_kept",
 )  # fmt: skip
-CLAIMS = "tests/report/test_claims.py"
+CLAIMS = "tests/analysis/test_claims.py"
 CLAIMS += "".join(f" --deselect={CLAIMS}::test_{name}" for name in SLOW)
 TESTS = {  # for every file, the tests that should notice errors in it
     "gossip/momentum": "tests/gossip/test_momentum.py tests/gossip/test_simulator.py",

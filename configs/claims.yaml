@@ -1,5 +1,5 @@
 # Claims, expressed as statements that can be measured. To add a claim, add an entry here, and a function to
-# `src/unlocked/report/statistics.py` if it needs a new statistic.
+# `src/unlocked/analysis/statistics.py` if it needs a new statistic.
 #   kind            published (made by the paper, the default), ours, others (made by another paper), or check (a formula)
 #   claim, source   the claim in our words, and where the paper makes it; quoted if the wording was checked
 #   needs           runs, as in items.yaml, with the scale's `claim_seeds`; `experiments` are translated by the scale.

@@ -16,13 +16,13 @@ import pytest
 import wandb
 from matplotlib.figure import Figure as Canvas
 
+from unlocked.analysis import claims
 from unlocked.artifact import mirror
 from unlocked.artifact.build import context_of
 from unlocked.items import output
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
-from unlocked.report import claims
 from unlocked.report.sources import Sources
 from unlocked.store import record
 

@@ -111,7 +111,7 @@ C1:
       arguments: { measure: test_accuracy, of: { method: acid }, to: { method: baseline } }
       above: 0.0
 """,
-    "src/unlocked/report/statistics.py": '''
+    "src/unlocked/analysis/statistics.py": '''
 
 @statistic()
 def total(evidence: Evidence, *, measure: str, of: Settings, to: Settings) -> float:

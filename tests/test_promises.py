@@ -34,7 +34,7 @@ GONE = {  # internal names of 0.1.0 that were never documented
     "unlocked.record.Record",  # created by `load`, not by users
     *(f"unlocked.record.{name}" for name in ("current", "drop_checkpoints", "git", "installed", "validate_summary")),
     "unlocked.record.validator",
-    *(f"unlocked.report.claims.{name}" for name in ("as_text", "table")),  # now in `unlocked._compat.claims`
+    *(f"unlocked.analysis.claims.{name}" for name in ("as_text", "table")),  # now in `unlocked._compat.claims`
 }
 
 

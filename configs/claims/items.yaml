@@ -14,7 +14,7 @@ verdicts:
     mean over pairs of cells, and how many pairs lie where the claim says. There a part is supported if the mean on each
     data set does, and mixed if only some do; figure only: the paper prints no numbers. The cells of A²CiD² were read
     from a machine transcript.
-  build: unlocked.report.items.verdicts
+  build: unlocked.analysis.verdict_items.verdicts
 effects:
   kind: figure
   title: effects and thresholds
@@ -23,4 +23,4 @@ effects:
     seed). The papers' claims are above the line, the others below it in grey. Dashed: the threshold; shaded: the side on
     which the claim lies. An arrow: the interval goes on; no bar: there is no interval. In italics: the same effect in
     the paper's own cells, which are of larger trainings. The claims with their sources and conditions are in the table of verdicts.
-  build: unlocked.report.items.effects
+  build: unlocked.analysis.verdict_items.effects

@@ -233,7 +233,7 @@ def runs(arguments: argparse.Namespace) -> None:
 
 def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
     """Print how many seeds each claim needs, estimated from all recorded seeds, including the learning-rate sweep's."""
-    from unlocked.report import power
+    from unlocked.analysis import power
 
     head = plan.scale.head
     if head.pilot_seeds:
@@ -245,7 +245,7 @@ def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
 
 def claims(arguments: argparse.Namespace) -> None:
     """Judge the papers' claims by the recorded runs, or show the stored verdicts if there are none."""
-    from unlocked.report import claims
+    from unlocked.analysis import claims
 
     sources = read_sources(arguments, ["claims_verdicts"])
     if arguments.power:
@@ -259,10 +259,10 @@ def claims(arguments: argparse.Namespace) -> None:
 
 def pilot(arguments: argparse.Namespace) -> None:
     """Choose learning rates from the finished runs of the learning-rate sweep; writes configs/pilot/SCALE.yaml."""
-    from unlocked.report import pilot
+    from unlocked.analysis import lr_selection
 
     sources = read_sources(arguments)
-    print(*pilot.write(sources.plan, sources.frames), sep="\n")
+    print(*lr_selection.write(sources.plan, sources.frames), sep="\n")
 
 
 def report(arguments: argparse.Namespace) -> None:

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from unlocked.analysis import claims
 from unlocked.items import latex
 from unlocked.items.table import Table
 from unlocked.planning.config import ROOT
-from unlocked.report import claims
 
 BUILT = sorted(
     path for scale in ("reduced", "photographs") for path in (ROOT / "paper_figures" / scale).glob("*/*.tex")

@@ -9,12 +9,13 @@ import pytest
 import yaml
 
 from unlocked import record as public
+from unlocked.analysis import claims
 from unlocked.artifact import train
 from unlocked.errors import DataError
 from unlocked.fingerprint import history
 from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
-from unlocked.report import claims, sources
+from unlocked.report import sources
 from unlocked.settings import flatten, nest
 from unlocked.store import integrity, record
 

@@ -1,4 +1,4 @@
-"""Verdicts on claims, kept for programs written for 0.1.0. New code uses `unlocked.report.claims`."""
+"""Verdicts on claims, kept for programs written for 0.1.0. New code uses `unlocked.analysis.claims`."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 
 import pandas as pd
 
+from unlocked.analysis import claims as today
+from unlocked.analysis.claims import COLUMNS, bounds, combined, conditions, threshold
 from unlocked.planning.plan import Claim
-from unlocked.report import claims as today
-from unlocked.report.claims import COLUMNS, bounds, combined, conditions, threshold
 from unlocked.store import record
 
 __all__ = ["COLUMNS", "as_text", "bounds", "combined", "conditions", "table", "threshold"]

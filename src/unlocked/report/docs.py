@@ -17,13 +17,14 @@ import pandas as pd
 
 from unlocked._utils import paths
 from unlocked._utils.units import plural
+from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture
 from unlocked.papers.acid.comparisons import EARLIER
 from unlocked.papers.acid.methods import named
 from unlocked.papers.forward_gradient import tables
 from unlocked.planning.plan import Plan
-from unlocked.report import claims, costs, overview
+from unlocked.report import costs, overview
 from unlocked.report.runs import group
 from unlocked.report.sources import FIGURES, SUMS, Sources
 from unlocked.store.record import Record, frames

@@ -8,9 +8,9 @@ import pandas as pd
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
+from unlocked.analysis import claims
 from unlocked.items import style
 from unlocked.items.frames import Frames
-from unlocked.report import claims
 from unlocked.report.sources import Sources
 
 CURVES = {  # method and rate: label and line style

@@ -15,6 +15,7 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils.units import human_bytes, human_time, plural
+from unlocked.analysis import claims
 from unlocked.artifact.mirror import group_of
 from unlocked.items.context import counted, data_titles
 from unlocked.items.frames import Frames
@@ -23,7 +24,7 @@ from unlocked.items.table import NONE, OURS, PUBLISHED, Table
 from unlocked.papers import PAPERS
 from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.report import claims, pictures
+from unlocked.report import pictures
 from unlocked.report.sources import Sources, origin_of, show
 from unlocked.settings import flatten
 

@@ -18,12 +18,12 @@ import pandas as pd
 import scipy.stats
 
 from unlocked._utils.units import plural
+from unlocked.analysis.inference import FEWEST, summarise
 from unlocked.errors import DataError
 from unlocked.items.output import atomically
 from unlocked.papers.run import Run
 from unlocked.planning import migrations
 from unlocked.planning.plan import Plan
-from unlocked.report.inference import FEWEST, summarise
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 from unlocked.store import archive
 from unlocked.store.record import Record

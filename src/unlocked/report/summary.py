@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
+from unlocked.analysis import claims
 from unlocked.artifact.mirror import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fitted, fitted_tag
 from unlocked.errors import DataError
-from unlocked.report import claims, mirrors
+from unlocked.report import mirrors
 from unlocked.report.sources import METRICS, Sources, show
 
 VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run

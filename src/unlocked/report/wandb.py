@@ -19,13 +19,14 @@ import pandas as pd
 
 from unlocked._utils.console import say
 from unlocked._utils.units import human_bytes, plural
+from unlocked.analysis import claims
 from unlocked.artifact import mirror
 from unlocked.errors import DataError, SettingError
 from unlocked.items.output import write_text
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import CLAIMS, Item
-from unlocked.report import claims, mirrors, summary
+from unlocked.report import mirrors, summary
 from unlocked.report.sources import Sources, show
 from unlocked.store.record import Record
 

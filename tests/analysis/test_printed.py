@@ -10,14 +10,14 @@ from pathlib import Path
 import pandas as pd
 import pytest
 
+from unlocked.analysis import claims, printed
+from unlocked.analysis.printed import FIGURE_ONLY, MIXED, NOT_SUPPORTED, SUPPORTED
+from unlocked.analysis.statistics import Evidence
 from unlocked.errors import SettingError
 from unlocked.items.cell import TableCell
 from unlocked.items.frames import Frames
 from unlocked.planning.plan import Part, Plan, Printed
-from unlocked.report import claims, printed
-from unlocked.report.printed import FIGURE_ONLY, MIXED, NOT_SUPPORTED, SUPPORTED
 from unlocked.report.sources import FIGURES, Sources
-from unlocked.report.statistics import Evidence
 
 CELLS = [
     TableCell(item, {"data.name": data, "guess": guess, **more}, "accuracy", value)

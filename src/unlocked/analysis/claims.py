@@ -18,16 +18,16 @@ from typing import Any
 
 import pandas as pd
 
+from unlocked.analysis import inference, printed, statistics
+from unlocked.analysis.inference import FEWEST, LEVEL, Effect, Undefined
+from unlocked.analysis.printed import NOT_SUPPORTED as NOT_SUPPORTED
+from unlocked.analysis.printed import SUPPORTED as SUPPORTED
+from unlocked.analysis.statistics import Evidence, NotRun, Unlike
 from unlocked.errors import DataError, SettingError
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, PUBLISHED, Table
 from unlocked.planning import migrations
 from unlocked.planning.plan import Claim, Part
-from unlocked.report import inference, printed, statistics
-from unlocked.report.inference import FEWEST, LEVEL, Effect, Undefined
-from unlocked.report.printed import NOT_SUPPORTED as NOT_SUPPORTED
-from unlocked.report.printed import SUPPORTED as SUPPORTED
-from unlocked.report.statistics import Evidence, NotRun, Unlike
 from unlocked.settings import flatten
 
 INCONCLUSIVE, NOT_RUN = "inconclusive", "not run"

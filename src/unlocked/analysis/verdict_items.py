@@ -11,12 +11,12 @@ from matplotlib.lines import Line2D
 from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator
 
+from unlocked.analysis import claims
 from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.table import Table
 from unlocked.planning import migrations
-from unlocked.report import claims
 
 AXIS = {
     "ratio": "ratio",

@@ -17,6 +17,10 @@ import pytest
 import scipy.stats
 
 from unlocked import cli
+from unlocked.analysis import claims, inference, power, statistics, verdict_items
+from unlocked.analysis.claims import INCONCLUSIVE, NO_DIFFERENCE, NOT_RUN, NOT_SUPPORTED, PIPELINE_CHECK, SUPPORTED
+from unlocked.analysis.inference import Effect, Undefined
+from unlocked.analysis.statistics import Evidence, NotRun
 from unlocked.artifact.build import build, context_of
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
@@ -26,10 +30,6 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.planning.plan import UNITS, Claim, ClaimConfig, Part, Plan
-from unlocked.report import claims, inference, items, power, statistics
-from unlocked.report.claims import INCONCLUSIVE, NO_DIFFERENCE, NOT_RUN, NOT_SUPPORTED, PIPELINE_CHECK, SUPPORTED
-from unlocked.report.inference import Effect, Undefined
-from unlocked.report.statistics import Evidence, NotRun
 from unlocked.settings import flatten
 from unlocked.store.record import HISTORY
 
@@ -666,13 +666,13 @@ def test_every_part_finds_its_runs(quick: Plan, verdicts: pd.DataFrame) -> None:
     trained = of_trainings(rows, quick)
     assert list(trained["n"]) == [len(quick.claims[name].config.seeds or quick.scale.seeds) for name in trained["id"]]
     assert set(trained["verdict"]) == {PIPELINE_CHECK}
-    assert set(rows["unit"]) <= set(UNITS) == set(items.AXIS)
+    assert set(rows["unit"]) <= set(UNITS) == set(verdict_items.AXIS)
 
 
 def test_the_items_show_every_part(quick: Plan, verdicts: pd.DataFrame, tmp_path: Path) -> None:
     """The table has all claims, the papers' first, with parts, sources and conditions; the figure a part of each."""
     context = replace(context_of(quick.item("claims_verdicts"), quick, tmp_path), numbers=verdicts)
-    table, figure = items.verdicts(context), items.effects(context)
+    table, figure = verdict_items.verdicts(context), verdict_items.effects(context)
     assert table.published == (False,) * 6 + (True,)
     assert len(table.rows) == len(quick.claims) + len(table.numbers)
     assert [note.split(":")[0] for note in table.notes] == sorted(
@@ -688,7 +688,7 @@ def test_the_figure_leaves_out_what_was_not_run(quick: Plan, drawn: Frames, tmp_
     """For an incomplete scale, it shows the claims that the finished runs are about, and the claim about a formula."""
     names = drawn.runs.index.isin(quick.claims["A7"].runs)
     some = Frames(drawn.runs[names], drawn.history[drawn.history["run"].isin(drawn.runs.index[names])])
-    figure = items.effects(replace(context_of(quick.item("claims_effects"), quick, tmp_path), frames=some))
+    figure = verdict_items.effects(replace(context_of(quick.item("claims_effects"), quick, tmp_path), frames=some))
     shown = {label.get_text().split()[0] for ax in figure.canvas.axes for label in ax.get_yticklabels()}
     assert {"A6", "A7"} <= shown < {*quick.claims}
 

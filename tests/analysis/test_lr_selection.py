@@ -13,13 +13,13 @@ import pytest
 import yaml
 
 from unlocked import cli
+from unlocked.analysis import lr_selection as choosing
 from unlocked.errors import SettingError
 from unlocked.items.frames import Frames
 from unlocked.papers.run import PaperScale, PilotSettings
 from unlocked.planning import config, lr_sweep
 from unlocked.planning.lr_sweep import Cell, Choice
 from unlocked.planning.plan import Need, Plan
-from unlocked.report import pilot as choosing
 from unlocked.settings import build
 
 REGIMES = {"conv": {"model.name": "conv", "optim.epochs": 2.0}, "mlp": {"model": {"name": "mlp"}}}

@@ -10,10 +10,10 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from unlocked.analysis import statistics
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.planning.plan import Part
-from unlocked.report import statistics
 from unlocked.vision.data import DATASETS
 
 SUPPORTED, NOT_SUPPORTED = "supported", "not supported"

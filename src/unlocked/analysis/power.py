@@ -14,12 +14,12 @@ from collections.abc import Mapping
 import numpy as np
 import pandas as pd
 
+from unlocked.analysis import claims, inference, statistics
+from unlocked.analysis.inference import POWER, Effect
+from unlocked.analysis.statistics import Evidence
 from unlocked.items.frames import Frames
 from unlocked.planning.config import ScaleHead
 from unlocked.planning.plan import Claim, Part
-from unlocked.report import claims, inference, statistics
-from unlocked.report.inference import POWER, Effect
-from unlocked.report.statistics import Evidence
 
 HEADER = ("claim", "part", "seeds", "effect", "deviation", "seeds: effect", "seeds: no difference", "detectable")
 

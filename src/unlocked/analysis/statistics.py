@@ -23,6 +23,7 @@ import pandas as pd
 import scipy.stats
 
 from unlocked._utils.units import plural
+from unlocked.analysis.inference import CONFIDENCE, Effect, Undefined, summarise
 from unlocked.errors import SettingError, choose
 from unlocked.gossip import clock as clocks
 from unlocked.gossip import schedule as schedules
@@ -34,7 +35,6 @@ from unlocked.papers.acid import cluster
 from unlocked.papers.acid.paper_tables import count_accelerated, count_synchronous
 from unlocked.papers.run import Run
 from unlocked.registry import name_of
-from unlocked.report.inference import CONFIDENCE, Effect, Undefined, summarise
 from unlocked.settings import build, flatten
 
 SLACK = 1.02  # factor on the lowest loss that both of two runs reach
