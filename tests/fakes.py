@@ -17,7 +17,6 @@ import wandb
 from matplotlib.figure import Figure as Canvas
 
 from unlocked.analysis import claims
-from unlocked.artifact import mirror
 from unlocked.artifact.build import context_of
 from unlocked.items import output
 from unlocked.items.table import Table
@@ -25,6 +24,7 @@ from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import Sources
 from unlocked.store import record
+from unlocked.tracking import logger
 
 SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4"]
 END = {"__typename": "PageInfo", "endCursor": None, "hasNextPage": False}  # the last page of a list on W&B's server
@@ -340,7 +340,7 @@ def wandb_here(patch: pytest.MonkeyPatch, home: Path) -> Iterator[WandbServer]:
             patch.setenv(f"WANDB_{name}", value)
         patch.setenv("HOME", str(home))
         wandb.teardown()
-        mirror.ready.cache_clear()
+        logger.ready.cache_clear()
         yield fake
         wandb.teardown()
-        mirror.ready.cache_clear()
+        logger.ready.cache_clear()

@@ -267,7 +267,8 @@ def pilot(arguments: argparse.Namespace) -> None:
 
 def report(arguments: argparse.Namespace) -> None:
     """Write the HTML report or the W&B reports."""
-    from unlocked.report import mirrors, page, wandb
+    from unlocked.report import page
+    from unlocked.tracking import reports, sync
 
     if not arguments.wandb and (arguments.upload or arguments.dry_run):
         raise SettingError("--upload" if arguments.upload else "--dry-run", True, "is for the W&B reports: add --wandb")
@@ -275,19 +276,19 @@ def report(arguments: argparse.Namespace) -> None:
     if not arguments.wandb:
         print(page.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
     elif arguments.dry_run:
-        print(f"would upload {wandb.listing(sources, wandb.destination(sources))}")
+        print(f"would upload {reports.listing(sources, reports.destination(sources))}")
     else:
-        mirrors.make(sources)
-        print(*wandb.write(sources), sep="\n")
-        for address in wandb.upload(sources) if arguments.upload else ():
+        sync.make(sources)
+        print(*reports.write(sources), sep="\n")
+        for address in reports.upload(sources) if arguments.upload else ():
             print(address)
 
 
 def browse(arguments: argparse.Namespace) -> None:
     """Collect links to a scale's W&B runs in one folder, to view them in the terminal with `wandb leet`."""
-    from unlocked.report import mirrors
+    from unlocked.tracking import sync
 
-    folder = mirrors.browse(read_sources(arguments))
+    folder = sync.browse(read_sources(arguments))
     print(f"{len([*folder.glob('[!.]*')])} runs in {folder}; curves in the terminal: wandb leet {folder}")
 
 

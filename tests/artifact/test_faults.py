@@ -21,11 +21,12 @@ import pytest
 from comparison import assert_same_records
 from flow import LITTLE, environment, finish, workflow
 from unlocked import cli
-from unlocked.artifact import mirror, train
+from unlocked.artifact import train
 from unlocked.artifact.workflow import Setup
 from unlocked.errors import StorageError, storage_error
 from unlocked.papers.run import Run
 from unlocked.store import record
+from unlocked.tracking import logger
 
 pytestmark = pytest.mark.faults
 
@@ -295,7 +296,7 @@ def test_a_tracker_that_cannot_be_reached_costs_one_line(
         taken.bind(("127.0.0.1", 0))
         server = f"http://127.0.0.1:{taken.getsockname()[1]}"
         own = environment(WANDB_BASE_URL=server, WANDB_API_KEY="0" * 40)
-        done = finish(line, tmp_path, env=own, timeout=mirror.SECONDS_TO_UPLOAD)
+        done = finish(line, tmp_path, env=own, timeout=logger.SECONDS_TO_UPLOAD)
     assert done.returncode == 0, done.stderr
     assert len(lines_of(done.stderr, "cannot be reached", "wandb sync")) == 1, done.stderr
     for run in runs:

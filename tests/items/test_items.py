@@ -29,8 +29,8 @@ from unlocked.items.table import Table
 from unlocked.papers.acid.methods import GRAPH_ROWS
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
-from unlocked.report import wandb
 from unlocked.report.sources import Sources
+from unlocked.tracking import reports
 
 ACID = {
     "workers": [4], "largest": 4, "rates": [1.0, 2.0], "straggler_workers": 4, "horizon": 30, "engine_epochs": 1,
@@ -195,7 +195,7 @@ def test_runs_log_what_wandb_plots(small: Plan, results: Path, tmp_path: Path) -
     sources = Sources(small, results, tmp_path)
     for item in small.items.values():
         plotted = set(item.config.view).union(*item.config.panels.values())
-        assert plotted <= wandb.logged(wandb.runs_of(item, sources)), item.name
+        assert plotted <= reports.logged(reports.runs_of(item, sources)), item.name
 
 
 def test_a_missing_record_is_one_line(small: Plan, tmp_path: Path) -> None:

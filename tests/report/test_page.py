@@ -18,13 +18,13 @@ from fakes import BUILT, SMALL, fake_sources
 from unlocked import cli
 from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis import claims
-from unlocked.artifact.mirror import group_of
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.report import page as report
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.settings import flatten
+from unlocked.tracking.logger import group_of
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 

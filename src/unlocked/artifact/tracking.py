@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any
 import pandas as pd
 import torch
 
-from unlocked.artifact.mirror import Mirror
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.store import record
+from unlocked.tracking.logger import Mirror
 
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset

@@ -23,7 +23,6 @@ from unlocked import launcher
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.artifact import allocator, loop
-from unlocked.artifact.mirror import mode_of, share_wandb
 from unlocked.artifact.tracking import Recorder, Stop
 from unlocked.errors import Interrupted, SettingError, storage_error
 from unlocked.papers.base import Training
@@ -33,6 +32,7 @@ from unlocked.seeding import deterministic_kernels
 from unlocked.store import integrity, record
 from unlocked.store.integrity import locked
 from unlocked.store.record import folder_of
+from unlocked.tracking.logger import mode_of, share_wandb
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 

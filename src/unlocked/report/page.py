@@ -16,7 +16,6 @@ import pandas as pd
 
 from unlocked._utils.units import human_bytes, human_time, plural
 from unlocked.analysis import claims
-from unlocked.artifact.mirror import group_of
 from unlocked.items.context import counted, data_titles
 from unlocked.items.frames import Frames
 from unlocked.items.output import write_text
@@ -27,6 +26,7 @@ from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report import pictures
 from unlocked.report.sources import Sources, origin_of, show
 from unlocked.settings import flatten
+from unlocked.tracking.logger import group_of
 
 MEDIA = {".png": "image/png", ".pdf": "application/pdf", ".csv": "text/csv;charset=utf-8", ".tex": "application/x-tex"}
 TEMPLATES = config.ROOT / "workflow" / "report"

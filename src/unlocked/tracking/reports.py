@@ -20,15 +20,14 @@ import pandas as pd
 from unlocked._utils.console import say
 from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis import claims
-from unlocked.artifact import mirror
 from unlocked.errors import DataError, SettingError
 from unlocked.items.output import write_text
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import CLAIMS, Item
-from unlocked.report import mirrors, summary
 from unlocked.report.sources import Sources, show
 from unlocked.store.record import Record
+from unlocked.tracking import logger, summary_run, sync
 
 X_AXIS = {"over_epochs": "epoch", "over_time": "virtual_time", "over_log_time": "virtual_time"}  # by kind of panel
 LOGARITHMIC = ("loss", "distance", "error", "norm")  # metrics with these words in their names get a logarithmic axis
@@ -53,7 +52,7 @@ def destination(sources: Sources) -> dict[str, str]:
     """
     own = sources.plan.runtime
     return {
-        key: name or "" for key, name in mirror.destination(own.get("wandb_project"), own.get("wandb_entity")).items()
+        key: name or "" for key, name in logger.destination(own.get("wandb_project"), own.get("wandb_entity")).items()
     }
 
 
@@ -108,7 +107,7 @@ def panel(kind: str, metric: str, place: int, groups: int) -> Any:
 
 def tagged(*tags: str) -> str:
     """Return a filter for runs that have all of these tags."""
-    return " and ".join(f"Tags() in ['{mirror.fitted_tag(tag)}']" for tag in tags)
+    return " and ".join(f"Tags() in ['{logger.fitted_tag(tag)}']" for tag in tags)
 
 
 def pictures(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
@@ -136,10 +135,10 @@ def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
 
 def caveats(item: Item, sources: Sources) -> list[str]:
     """Return sentences on the runs that an item's panels leave out, or show differently from its figure or table."""
-    marks = Counter(mirrors.mark(one, sources) for one in runs_of(item, sources))
+    marks = Counter(sync.mark(one, sources) for one in runs_of(item, sources))
     said = [
         f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
-        for mark, note in mirror.NOTES.items()
+        for mark, note in logger.NOTES.items()
         if marks[mark]
     ]
     if lost := len(runs_of(item, sources, diverged=True)):
@@ -205,7 +204,7 @@ def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[st
     import wandb_workspaces.workspaces as workspaces
 
     runs = workspaces.RunsetSettings(
-        filters=f"{filters} and Tags() not in ['{mirror.NO_HISTORY}'] and {NOT_DIVERGED}",
+        filters=f"{filters} and Tags() not in ['{logger.NO_HISTORY}'] and {NOT_DIVERGED}",
         groupby=[*map(workspaces.Metric, by)],
     )
     section = workspaces.Section(name="Mean and range over seeds", panels=drawn, is_open=True, pinned=True)
@@ -257,19 +256,19 @@ def write(sources: Sources) -> list[Path]:
 def listing(sources: Sources, to: dict[str, str]) -> str:
     """Return a text that lists what an upload would send, and where to."""
     known, made = sources.mirrored.values(), definitions(sources)
-    folders = mirrors.waiting(known)
+    folders = sync.waiting(known)
     size = sum(path.stat().st_size for folder in folders for path in folder.glob("*.wandb"))
     where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
     lines = [f"to {where}: {plural(len(folders), 'offline run')} ({human_bytes(size)}), {plural(len(made), 'report')}"]
     lines += [f"  run {one.folder.name}" for one in folders.values()]
-    if missing := sum(not mirrors.folders(one) for one in known):
+    if missing := sum(not sync.folders(one) for one in known):
         lines.append(f"  {plural(missing, 'run')} more, created from the records")
     return "\n".join([*lines, *(f"  report {definition.title!r}" for definition in made.values())])
 
 
 def upload(sources: Sources) -> list[str]:
     """Upload runs, summary, views and reports; returns the addresses of the last two, none without server or key."""
-    if not mirror.ready():
+    if not logger.ready():
         return []
     import wandb
 
@@ -277,10 +276,10 @@ def upload(sources: Sources) -> list[str]:
     if not (entity := to["entity"] or wandb.Api().default_entity):
         raise DataError("the key has no default entity: name one, --runtime wandb_entity=TEAM")
     to["entity"] = str(entity)
-    mirrors.forget_other_projects(sources, to)
+    sync.forget_other_projects(sources, to)
     print(f"uploading {listing(sources, to).splitlines()[0]}", flush=True)
-    mirrors.upload(sources, to)
-    summary.send(sources, to)
+    sync.upload(sources, to)
+    summary_run.send(sources, to)
     reports = [in_place(definition, to).save() for definition in definitions(sources, to).values()]
     saved = [*(renewed(view).save() for view in views(sources, to)), *reports]
     return [_address(one.url, to, wandb.setup().settings.app_url) for one in saved]

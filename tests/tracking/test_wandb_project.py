@@ -12,12 +12,12 @@ from wandb_workspaces.reports.v2.internal import Spec
 from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 
 from fakes import SMALL, fake_record, fake_sources, wandb_here
-from unlocked.artifact import mirror
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
-from unlocked.report import mirrors, runs, summary, wandb
+from unlocked.report import runs
 from unlocked.report.sources import FIGURES, Sources, read_runs
 from unlocked.store import archive
+from unlocked.tracking import logger, reports, summary_run, sync
 
 
 @pytest.fixture(scope="module")
@@ -76,8 +76,8 @@ def points(config, run):
 def uploaded(sources, monkeypatch, home):
     """Upload to a fake server, check that every panel has data and no diverged run, and return the runs by name."""
     with wandb_here(monkeypatch, home) as server:
-        mirrors.make(sources)
-        wandb.upload(sources)
+        sync.make(sources)
+        reports.upload(sources)
     drawn = [(own, selected(server, own), panel["config"]) for own, panels in grids(server) for panel in panels]
     assert len(drawn) > 10
     assert not [(own["name"], config) for own, there, config in drawn if not any(points(config, run) for run in there)]
@@ -98,7 +98,7 @@ def test_runs_without_shipped_histories_are_marked(three, made, monkeypatch, tmp
     assert marks == [[], ["history:retrained"], ["history:none"]]
     assert "Tables and verdicts use the first training" in found[1]["notes"]
     assert json.loads(found[2]["config"])["workers"]["value"] == 4
-    report = wandb.write(three)[0].read_text()
+    report = reports.write(three)[0].read_text()
     assert "1 of 3 runs (tag history:retrained)" in report
     assert "1 of 3 runs (tag history:none)" in report
 
@@ -107,7 +107,7 @@ def test_a_diverged_run_is_uploaded_but_counts_in_no_mean(three, made, monkeypat
     lost = dataclasses.replace(made.records[1], summary=made.records[1].summary | {"status": "diverged"})
     archive.pack([made.records[0], lost], three.shipped_runs)
     assert uploaded(three, monkeypatch, tmp_path)[lost.run_id]["summary"]["status"] == "diverged"
-    assert "Not shown: 1 run that diverged" in wandb.write(three)[0].read_text()
+    assert "Not shown: 1 run that diverged" in reports.write(three)[0].read_text()
 
 
 @pytest.mark.parametrize(("losses", "rows", "waiting"), [(1, 2, 0), (2, 0, 1)])
@@ -124,19 +124,19 @@ def test_a_run_that_is_marked_as_sent_but_did_not_arrive(three, monkeypatch, tmp
                 receive(run, sent)
 
         server.stream = lose
-        mirrors.make(three)
-        mirrors.upload(three, {"entity": "team", "project": "unlocked"})
+        sync.make(three)
+        sync.upload(three, {"entity": "team", "project": "unlocked"})
     assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [rows]
-    assert len(mirrors.waiting(three.mirrored.values())) == waiting
+    assert len(sync.waiting(three.mirrored.values())) == waiting
     assert capsys.readouterr().err.count("W&B has not confirmed 1 of") == losses
 
 
 def test_a_second_project_gets_all_runs(three, monkeypatch, tmp_path):
-    monkeypatch.setattr(summary, "send", lambda *_: None)
+    monkeypatch.setattr(summary_run, "send", lambda *_: None)
     with wandb_here(monkeypatch, tmp_path) as server:
-        for folder in mirrors.make(three).values():
+        for folder in sync.make(three).values():
             next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
-        wandb.upload(three)
+        reports.upload(three)
     assert [run["exit"] for run in server.runs.values()] == [0] * 3
 
 
@@ -146,35 +146,35 @@ def test_retrained_runs_count_in_no_result(three):
 
 
 def test_only_runs_with_curves_are_browsed(three):
-    assert len([*mirrors.browse(three).iterdir()]) == 2
+    assert len([*sync.browse(three).iterdir()]) == 2
 
 
 def test_a_later_record_gets_its_own_wandb_run(three, made):
-    before = mirrors.make(three)
+    before = sync.make(three)
     for one in made.records[1:3]:
         fake_record(one.run, three.results, ["train_loss"])
     later = dataclasses.replace(three)
-    after = mirrors.make(later)
+    after = sync.make(later)
     assert [before[one.run_id] == after[one.run_id] for one in made.records[:3]] == [True, False, False]
-    assert {*mirrors.waiting(later.mirrored.values())} == {*after.values()}
+    assert {*sync.waiting(later.mirrored.values())} == {*after.values()}
 
 
 def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
     """Otherwise a killed command would leave a run that is uploaded without its curves."""
-    (one,), seen, by_step = three.finished, [], mirror.by_step
-    monkeypatch.setattr(mirror, "by_step", lambda rows: seen.append(mirrors.folders(one)) or by_step(rows))
-    folder = mirrors.replay(one, three)
-    assert (seen, mirrors.folders(one)) == ([[]], [folder])
+    (one,), seen, by_step = three.finished, [], logger.by_step
+    monkeypatch.setattr(logger, "by_step", lambda rows: seen.append(sync.folders(one)) or by_step(rows))
+    folder = sync.replay(one, three)
+    assert (seen, sync.folders(one)) == ([[]], [folder])
     assert (folder.parent / "latest-run").resolve() == folder
 
 
 def test_the_shipped_scale_has_all_runs_and_views(tmp_path):
     sources = Sources(Plan("reduced"), tmp_path, FIGURES)
     assert {*sources.mirrored} == {*read_runs(sources.table_of_runs).index} <= {*sources.plan.runs}
-    assert [len(view.sections[0].panels) for view in wandb.views(sources)] == [5, 5, 5]
+    assert [len(view.sections[0].panels) for view in reports.views(sources)] == [5, 5, 5]
     manual = (FIGURES.parent / "docs" / "tracking.md").read_text()
     said = {tag: int(count) for count, tag in re.findall(r"(?m)^\| (\d+) \|.*\| (?:`(history:\w+)` )?\|$", manual)}
-    assert said == Counter(mirrors.mark(one, sources) for one in sources.mirrored.values())
+    assert said == Counter(sync.mark(one, sources) for one in sources.mirrored.values())
 
 
 @pytest.mark.long
@@ -198,16 +198,16 @@ TO = {"entity": "team", "project": "unlocked"}
 @pytest.mark.parametrize("status", [409, pytest.param(410, marks=pytest.mark.long)])
 def test_deleted_runs_come_back_with_new_ids(three, monkeypatch, tmp_path, capsys, status):
     """W&B's client takes 410 for an answer, but tries again after 409 for many minutes."""
-    monkeypatch.setattr(mirrors, "PATIENCE", 1 if status == 409 else 600)
+    monkeypatch.setattr(sync, "PATIENCE", 1 if status == 409 else 600)
     with wandb_here(monkeypatch, tmp_path) as server:
         server.conflict = status
-        made = mirrors.make(three)
+        made = sync.make(three)
         server.deleted = {next(made[one.run_id].glob("*.wandb")).stem.removeprefix("run-") for one in three.finished}
-        mirrors.upload(three, TO)
+        sync.upload(three, TO)
     assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(made, 0)
     assert "sending 1 run with new ids" in capsys.readouterr().err
-    assert not mirrors.waiting(three.mirrored.values())
-    assert [len(mirrors.folders(one)) for one in three.mirrored.values()] == [1] * 3
+    assert not sync.waiting(three.mirrored.values())
+    assert [len(sync.folders(one)) for one in three.mirrored.values()] == [1] * 3
     assert sum(folder.exists() for folder in made.values()) == 2
 
 
@@ -215,13 +215,13 @@ def test_deleted_runs_come_back_with_new_ids(three, monkeypatch, tmp_path, capsy
 def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
     """The next upload fills it again, and the one after that changes nothing."""
     with wandb_here(monkeypatch, tmp_path) as server:
-        mirrors.make(three)
-        addresses = wandb.upload(three)
+        sync.make(three)
+        addresses = reports.upload(three)
         server.delete_runs()
-        assert wandb.upload(three) == addresses
+        assert reports.upload(three) == addresses
         second = {*server.runs}
         server.deleted.clear()  # W&B frees the ids after some time
-        wandb.upload(three)
+        reports.upload(three)
     assert {*server.runs} == second
     assert len(second) == 4
     assert server.runs["summary2-quick"]["summary"]["verdict/A1"] == "supported"
@@ -230,10 +230,10 @@ def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
 @pytest.mark.long
 def test_waiting_runs_of_earlier_versions_get_ids_that_fit(three, monkeypatch, tmp_path):
     with monkeypatch.context() as earlier:
-        earlier.setattr(mirror, "fitted", lambda name, *_, **__: name + "0" * 30 * bool(re.search("-s0-", name)))
-        mirrors.make(three)
+        earlier.setattr(logger, "fitted", lambda name, *_, **__: name + "0" * 30 * bool(re.search("-s0-", name)))
+        sync.make(three)
     with wandb_here(monkeypatch, tmp_path) as server:
-        mirrors.upload(three, TO)
+        sync.upload(three, TO)
     assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(three.mirrored, 0)
     assert [*three.results.rglob("replaced/*/*.wandb")]
 
@@ -248,8 +248,8 @@ def test_a_scale_with_a_long_name(monkeypatch, tmp_path):
     sources = Sources(Plan(name, SMALL, {"wandb": "disabled"}), tmp_path / "results", tmp_path / "figures")
     fake_record(sources.plan.runs[sources.plan.item("acid_figure_1").runs[0]], sources.results, ["train_loss"])
     with wandb_here(monkeypatch, tmp_path) as server:
-        mirrors.make(sources)
-        wandb.upload(sources)
+        sync.make(sources)
+        reports.upload(sources)
     assert [run["exit"] for run in server.runs.values()] == [0, 0]
     assert all(selected(server, runs) for runs, _ in grids(server))
 
@@ -263,4 +263,4 @@ def test_a_scale_with_a_long_name(monkeypatch, tmp_path):
     ],
 )
 def test_addresses_keep_the_path_of_the_pages(url, pages, address):
-    assert wandb._address(url, TO, pages) == address
+    assert reports._address(url, TO, pages) == address

@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import Any, Literal
 
 from unlocked.analysis import claims
-from unlocked.artifact.mirror import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fitted, fitted_tag
 from unlocked.errors import DataError
-from unlocked.report import mirrors
 from unlocked.report.sources import METRICS, Sources, show
+from unlocked.tracking import sync
+from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fitted, fitted_tag
 
 VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
@@ -59,7 +59,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
 
 def _id(scale: str, number: int = 1) -> str:
     """Return the id of a scale's first summary run, or of one that follows deleted ones."""
-    return fitted(f"{mirrors.SUMMARY}{number if number > 1 else ''}-{scale}")
+    return fitted(f"{sync.SUMMARY}{number if number > 1 else ''}-{scale}")
 
 
 def _id_in_project(sources: Sources, to: dict[str, str]) -> tuple[str, bool]:
@@ -68,8 +68,8 @@ def _id_in_project(sources: Sources, to: dict[str, str]) -> tuple[str, bool]:
 
     to = to | {"entity": to["entity"] or wandb.Api().default_entity}
     names = [_id(sources.plan.scale.name, number) for number in range(1, MOST_IDS + 1)]
-    there = mirrors.states(sources, to)
-    free = (name for name in names if not mirrors.is_deleted(name, to))
+    there = sync.states(sources, to)
+    free = (name for name in names if not sync.is_deleted(name, to))
     if name := next(filter(there.__contains__, names), None) or next(free, None):
         return name, name in there
     raise DataError(f"W&B refuses {MOST_IDS} ids for the summary run as deleted: use a new project")

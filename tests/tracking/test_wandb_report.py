@@ -24,14 +24,13 @@ import pytest
 
 from fakes import SMALL, fake_sources, wandb_here
 from unlocked import cli
-from unlocked.artifact import mirror
 from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import PANELS, Item, Plan
-from unlocked.report import mirrors, summary, wandb
 from unlocked.report.sources import Sources, show
 from unlocked.store import archive
 from unlocked.store.record import folder_of
+from unlocked.tracking import logger, reports, summary_run, sync
 
 library = pytest.importorskip("wandb_workspaces.reports.v2", reason="wandb-workspaces is not installed")
 Spec = dict[str, Any]
@@ -43,7 +42,7 @@ def no_key(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Make sure that no test finds an API key, or a server if it looks for one."""
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
     monkeypatch.setenv("WANDB_ERROR_REPORTING", "false")
-    mirror.ready.cache_clear()
+    logger.ready.cache_clear()
     with socket.socket() as taken:  # a port without a server
         taken.bind(("127.0.0.1", 0))
         monkeypatch.setenv("WANDB_BASE_URL", f"http://127.0.0.1:{taken.getsockname()[1]}")
@@ -66,7 +65,7 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
 @pytest.fixture(scope="module")
 def specs(sources: Sources) -> dict[str, Spec]:
     """Write the definitions of the reports, and return them keyed by paper."""
-    paths = wandb.write(sources)
+    paths = reports.write(sources)
     assert [path.name for path in paths] == [f"wandb_report_{paper}.json" for paper in PAPERS]
     return {paper: json.loads(path.read_text()) for paper, path in zip(PAPERS, paths, strict=True)}
 
@@ -133,7 +132,7 @@ def with_panels(sources: Sources, panels: dict[str, list[str]], *more: str) -> l
     """Return the W&B panels of an item all of whose runs are recorded; `more` adds names of runs that are not."""
     item = sources.plan.item("acid_figure_1")
     config = dataclasses.replace(item.config, panels=panels)
-    return wandb.panels(dataclasses.replace(item, config=config, runs=(*item.runs, *more)), sources, 1)
+    return reports.panels(dataclasses.replace(item, config=config, runs=(*item.runs, *more)), sources, 1)
 
 
 def test_panels_by_kind(sources: Sources) -> None:
@@ -153,7 +152,7 @@ def test_curves_are_means_over_seeds(sources: Sources, specs: dict[str, Spec]) -
     All groups are shown, on logarithmic axes.
     """
     item = sources.plan.item("acid_figure_1")
-    groups, count = wandb.grouping(item, sources)
+    groups, count = reports.grouping(item, sources)
     assert (set(groups) & {"method", "rate"}, "seed" in groups, count) == (
         {"method", "rate"},
         False,
@@ -243,8 +242,8 @@ def test_upload(
     """
     monkeypatch.setenv("WANDB_APP_URL", "http://127.0.0.1/wandb")
     with wandb_here(monkeypatch, tmp_path) as server:
-        mirrors.make(few)
-        addresses = wandb.upload(few)
+        sync.make(few)
+        addresses = reports.upload(few)
         assert all(address.startswith("http://127.0.0.1/wandb/team/unlocked") for address in addresses)
         said = capsys.readouterr()
         assert "uploading to team/unlocked: 3 offline runs" in said.out
@@ -262,23 +261,23 @@ def test_upload(
         titles = [("runs", f"{paper.short}, reproduced at the quick scale") for paper in PAPERS.values()]
         shown = ("Runs, quick scale", "A²CiD², quick scale: A²CiD² compared with doubling the communication rate")
         assert sorted(kinds) == sorted([*(("project-view", name) for name in shown), *titles])
-        monkeypatch.setattr(summary, "send", lambda *_: None)
-        assert wandb.upload(few) == addresses
+        monkeypatch.setattr(summary_run, "send", lambda *_: None)
+        assert reports.upload(few) == addresses
         assert "uploading to team/unlocked: 0 offline runs" in capsys.readouterr().out
         assert [(own["type"], own["displayName"]) for own in server.saved.values()] == kinds
         server.entity = None
         with pytest.raises(DataError, match="no default entity: name one, --runtime wandb_entity"):
-            wandb.upload(few)
+            reports.upload(few)
 
 
 def test_a_server_that_takes_nothing(few: Sources, monkeypatch: pytest.MonkeyPatch) -> None:
     """If W&B rejects runs that are not damaged, the upload ends with W&B's own reason."""
     folder = few.results / "offline-run-1"
     folder.mkdir(parents=True)
-    monkeypatch.setattr(mirrors, "whole", lambda _: True)
-    monkeypatch.setattr(mirrors, "called", lambda *_: ["permission denied"])
+    monkeypatch.setattr(sync, "whole", lambda _: True)
+    monkeypatch.setattr(sync, "called", lambda *_: ["permission denied"])
     with pytest.raises(DataError, match=r"rejected 1 run \(permission denied\)"):
-        mirrors.sync([folder], {"entity": "team", "project": "unlocked"})
+        sync.sync([folder], {"entity": "team", "project": "unlocked"})
 
 
 def test_the_first_screen(sources: Sources) -> None:
@@ -288,7 +287,7 @@ def test_the_first_screen(sources: Sources) -> None:
     """
     from wandb_workspaces.workspaces import internal
 
-    spec = wandb.first_screen(sources)._to_model().spec.model_dump_json(by_alias=True, exclude_none=True)
+    spec = reports.first_screen(sources)._to_model().spec.model_dump_json(by_alias=True, exclude_none=True)
     own = internal.WorkspaceViewspec.model_validate_json(spec).section
     (section,) = own.panel_bank_config.sections
     drawn = [panel.config for panel in section.panels]
@@ -300,7 +299,7 @@ def test_the_first_screen(sources: Sources) -> None:
 def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
     """W&B reads from the offline run a picture or table per built item, the files as an artifact, and the verdicts."""
     own = Sources(sources.plan, tmp_path, sources.figures)
-    summary.send(own, {"entity": "", "project": "unlocked"}, "offline")
+    summary_run.send(own, {"entity": "", "project": "unlocked"}, "offline")
     (path,) = tmp_path.rglob("*.wandb")
     line = [LEET, "leet", "inspect", "--json", path]
     done = subprocess.run(line, capture_output=True, text=True, check=True, timeout=60)
@@ -319,7 +318,7 @@ def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
 
 def test_the_table_of_all_runs(sources: Sources) -> None:
     """Numbers are not converted to text, and settings that all runs share are left out."""
-    table = summary.runs(sources)
+    table = summary_run.runs(sources)
     listed = pd.DataFrame(table.data, columns=table.columns).set_index("run")
     assert [*listed.index] == [*sources.frames.runs.index]
     runs = [sources.plan.runs[name].identity() for name in listed.index]
@@ -372,7 +371,7 @@ def test_browse(
 
 def test_no_history_at_all(sources: Sources, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The reports have figures, tables and verdicts but no panels for curves, and one line says so."""
-    paths = wandb.write(Sources(sources.plan, tmp_path, sources.figures))
+    paths = reports.write(Sources(sources.plan, tmp_path, sources.figures))
     assert capsys.readouterr().err.count("there are no runs with their histories") == 1
     text = paths[0].read_text()
     assert "acid_figure_1" in text
@@ -382,14 +381,14 @@ def test_no_history_at_all(sources: Sources, tmp_path: Path, capsys: pytest.Capt
 def test_destination_from_the_settings(sources: Sources) -> None:
     plan = Plan("quick", SMALL, {"wandb_entity": "lab", "wandb_project": "papers"}, only=["acid_figure_3"])
     own = Sources(plan, sources.results, sources.figures)
-    assert wandb.destination(own) == {"entity": "lab", "project": "papers"}
+    assert reports.destination(own) == {"entity": "lab", "project": "papers"}
 
 
 @pytest.fixture
 def command(sources: Sources, monkeypatch: pytest.MonkeyPatch) -> Callable[..., int]:
     """Return a function that calls `unlocked report --wandb` on the fake results, without reading the plan again."""
     monkeypatch.setattr(cli, "read_plan", lambda *_: sources.plan)
-    monkeypatch.setattr(mirrors, "make", lambda _: {})  # it would make 100 runs
+    monkeypatch.setattr(sync, "make", lambda _: {})  # it would make 100 runs
     where = ["--results", str(sources.results), "--figures", str(sources.figures)]
     return lambda *words: cli.main(["report", "--wandb", *where, *words])
 

@@ -20,12 +20,13 @@ import pytest
 
 from comparison import StopAfter, assert_same_record, train_here
 from fakes import WandbServer, wandb_here, wandb_server
-from unlocked.artifact import mirror, tracking
+from unlocked.artifact import tracking
 from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.store import record
 from unlocked.store.record import Record
+from unlocked.tracking import logger
 
 MakeRun = Callable[..., Run]
 WANDB = Path(sys.executable).with_name("wandb")
@@ -146,7 +147,7 @@ def test_an_interrupted_run_is_mirrored_whole(tiny_run: MakeRun, data_of: Callab
 
 
 def test_runs_that_differ_in_the_seed_alone_are_one_group(tiny_run: MakeRun) -> None:
-    groups = [mirror.group_of(tiny_run(changes)) for changes in ({}, {"seed": 1}, {"optim.lr": 0.5}, {"rate": 2.0})]
+    groups = [logger.group_of(tiny_run(changes)) for changes in ({}, {"seed": 1}, {"optim.lr": 0.5}, {"rate": 2.0})]
     assert groups[0] == groups[1]
     assert len(set(groups)) == 3
 
@@ -163,7 +164,7 @@ def test_values_of_blocks_stay_metrics() -> None:
         for metric, own in values.items()
         for index, value in enumerate(own)
     ]
-    (found,) = mirror.by_step(rows).values()
+    (found,) = logger.by_step(rows).values()
     assert sum(found.pop("worker_loss").histogram) == 1
     assert found == {"epoch": 0.5, "virtual_time": 2.0, "cosine/0": 0.25, "cosine/1": 0.5}
 
@@ -191,7 +192,7 @@ def test_wandb_mode(
         monkeypatch.delenv(name, raising=False)
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
-    assert mirror.mode_of(tiny_run({"runtime.wandb": setting}).runtime) == mode
+    assert logger.mode_of(tiny_run({"runtime.wandb": setting}).runtime) == mode
 
 
 def test_a_wandb_mode_that_is_none(
@@ -208,8 +209,8 @@ def test_the_destination(monkeypatch: pytest.MonkeyPatch) -> None:
     """`WANDB_PROJECT` and `WANDB_ENTITY` are used only if the settings have their defaults."""
     monkeypatch.setenv("WANDB_PROJECT", "theirs")
     monkeypatch.setenv("WANDB_ENTITY", "lab")
-    assert mirror.destination("unlocked", None) == {"project": "theirs", "entity": "lab"}
-    assert mirror.destination("papers", "team") == {"project": "papers", "entity": "team"}
+    assert logger.destination("unlocked", None) == {"project": "theirs", "entity": "lab"}
+    assert logger.destination("papers", "team") == {"project": "papers", "entity": "team"}
 
 
 # online runs, with a local stand-in for W&B's server
@@ -249,20 +250,20 @@ def test_a_run_that_was_deleted_while_it_was_stopped(
     with pytest.raises(Interrupted):
         train_here(run, results, data_of(run), StopAfter(3))
     server.delete_runs()
-    monkeypatch.setattr(mirror, "OWN", mirror.OWN | {"init_timeout": 10})  # until then, W&B's client tries again
-    monkeypatch.setattr(mirror, "time", SimpleNamespace(time=lambda: 2e9))
+    monkeypatch.setattr(logger, "OWN", logger.OWN | {"init_timeout": 10})  # until then, W&B's client tries again
+    monkeypatch.setattr(logger, "time", SimpleNamespace(time=lambda: 2e9))
     one = train_here(run, results, data_of(run))
     assert [steps(own) for own in server.runs.values()] == [one.series("test_loss")["step"].tolist()]
 
 
 def test_ids_fit_and_those_that_did_stay(tiny_run: MakeRun, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mirror, "time", SimpleNamespace(time=lambda: 0x6B000000))
-    assert mirror.id_of(tiny_run(), tmp_path, continued=False) == f"{tiny_run().id}-6b000000"
-    assert mirror.fitted("x" * 64) == "x" * 64
+    monkeypatch.setattr(logger, "time", SimpleNamespace(time=lambda: 0x6B000000))
+    assert logger.id_of(tiny_run(), tmp_path, continued=False) == f"{tiny_run().id}-6b000000"
+    assert logger.fitted("x" * 64) == "x" * 64
     unusual = {"dynamics": "released", "init": "mean_of_independent", "pairing": "availability"}
-    names = {mirror.id_of(tiny_run(unusual, seed=seed), tmp_path, continued=False) for seed in range(3)}
+    names = {logger.id_of(tiny_run(unusual, seed=seed), tmp_path, continued=False) for seed in range(3)}
     assert [len(name) for name in names] == [64] * 3
-    assert mirror.fitted("a/b") != mirror.fitted("a:b") != "a:b"
+    assert logger.fitted("a/b") != logger.fitted("a:b") != "a:b"
 
 
 def test_an_upload_that_takes_too_long(
@@ -275,10 +276,10 @@ def test_an_upload_that_takes_too_long(
 ) -> None:
     """The record is written before the upload ends, and one line has the command that uploads the rest later."""
     run, there = tiny_run({"runtime.wandb": "online"}), []
-    finished, stream = mirror.finished, server.stream
-    monkeypatch.setattr(mirror, "SECONDS_TO_UPLOAD", 1)
+    finished, stream = logger.finished, server.stream
+    monkeypatch.setattr(logger, "SECONDS_TO_UPLOAD", 1)
     monkeypatch.setattr(
-        mirror, "finished", lambda *given: there.append(record.load(record.folder_of(results, run))) or finished(*given)
+        logger, "finished", lambda *given: there.append(record.load(record.folder_of(results, run))) or finished(*given)
     )
     monkeypatch.setattr(server, "stream", lambda *_: time.sleep(4))
     train_here(run, results, data_of(run))
@@ -328,7 +329,7 @@ def test_tracking_that_breaks_does_not_stop_a_run(
             raise RuntimeError("the service\nis gone")
         return SimpleNamespace(log=log)
 
-    monkeypatch.setattr(mirror, "start_wandb", start)
+    monkeypatch.setattr(logger, "start_wandb", start)
     one = trained(tiny_run({"runtime.wandb": "offline", "evaluation.points": 5}))
     (line,) = [line for line in capsys.readouterr().err.splitlines() if "W&B" in line]
     assert "the service is gone" in line

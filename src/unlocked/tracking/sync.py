@@ -19,10 +19,10 @@ import psutil
 
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
-from unlocked.artifact import mirror
 from unlocked.errors import DataError
 from unlocked.report.sources import Sources
 from unlocked.store.record import Record
+from unlocked.tracking import logger
 
 WANDB = [sys.executable, "-m", "wandb"]
 PART = 200  # number of runs in one call of `wandb sync`, and between two lines of progress
@@ -43,7 +43,7 @@ class Deleted(DataError):
 
 def folders(one: Record) -> list[Path]:
     """Return the folders of all W&B runs that belong to a run, the latest one last."""
-    places = (one.folder, mirror.working(one.folder))
+    places = (one.folder, logger.working(one.folder))
     found = [path.parent for place in places for path in place.glob("wandb/*run-*/*.wandb")]
     return sorted(found, key=lambda folder: folder.name.removeprefix("offline-"))
 
@@ -72,19 +72,19 @@ def make(sources: Sources, only_curves: bool = False) -> dict[str, Path]:
 
 def mark(one: Record, sources: Sources) -> str:
     """Return the tag of a run that was shipped without its history, and an empty string for other runs."""
-    return mirror.RETRAINED if one.run_id in sources.retrained else mirror.NO_HISTORY if one.history.empty else ""
+    return logger.RETRAINED if one.run_id in sources.retrained else logger.NO_HISTORY if one.history.empty else ""
 
 
 def replay(one: Record, sources: Sources) -> Path:
     """Create the offline W&B run of one of the scale's runs, and return its folder."""
-    return mirror.replay(one, sources.plan.items_of(one.run_id), mark(one, sources))
+    return logger.replay(one, sources.plan.items_of(one.run_id), mark(one, sources))
 
 
 def _renew(folder: Path, one: Record, sources: Sources, *, new_id: bool) -> Path:
     """Replace an offline run whose id W&B refuses by one from the record. The old one is kept in `replaced/`."""
     (folder.parent / "replaced").mkdir(exist_ok=True)
     folder.rename(folder.parent / "replaced" / folder.name)
-    return mirror.replay(one, sources.plan.items_of(one.run_id), mark(one, sources), new_id=new_id)
+    return logger.replay(one, sources.plan.items_of(one.run_id), mark(one, sources), new_id=new_id)
 
 
 def browse(sources: Sources) -> Path:
@@ -118,7 +118,7 @@ def states(sources: Sources, to: dict[str, str]) -> dict[str, str]:
     """Ask W&B's server for the ids of the scale's runs, each with its state, e.g. `finished`."""
     import wandb
 
-    tags = {"tags": {"$in": [mirror.fitted_tag(f"scale:{sources.plan.scale.name}")]}}
+    tags = {"tags": {"$in": [logger.fitted_tag(f"scale:{sources.plan.scale.name}")]}}
     try:
         runs = wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PART)
         return {run.id: run.state for run in runs}
@@ -142,7 +142,7 @@ def is_deleted(name: str, to: dict[str, str]) -> bool:
     try:
         wandb.Api().create_run(run_id=name, project=to["project"], entity=to["entity"] or None)
     except Exception as error:  # other errors are left to the call that sends the run
-        return bool(mirror.DELETED.search(str(error)))
+        return bool(logger.DELETED.search(str(error)))
     return False
 
 
@@ -180,7 +180,7 @@ def send(sources: Sources, to: dict[str, str]) -> list[Path]:
     If W&B cannot read a run to its end, or refuses its id, the run is created again from its record, and then uploaded.
     """
     for folder, one in waiting(sources.mirrored.values()).items():
-        if mirror.fitted(_id_of(folder)) != _id_of(folder):  # earlier versions wrote ids that are too long
+        if logger.fitted(_id_of(folder)) != _id_of(folder):  # earlier versions wrote ids that are too long
             _renew(folder, one, sources, new_id=False)
     own = [*waiting(sources.mirrored.values()).items()]
     sent: list[Path] = []
@@ -225,7 +225,7 @@ def sync(wanted: list[Path], to: dict[str, str]) -> list[Path]:
     while left := [folder for folder in wanted if waits(folder) and folder not in damaged]:
         words = ["sync", "--yes", "--project", to["project"], "--entity", to["entity"], *map(str, left)]
         errors = called(words, _watch(left, to))
-        if any(map(mirror.DELETED.search, errors)):
+        if any(map(logger.DELETED.search, errors)):
             _refuse_deleted(left, to)
         if left := list(filter(waits, left)):
             named = [folder for folder in left if any(folder.name in line for line in errors)]
