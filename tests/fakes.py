@@ -17,11 +17,11 @@ import wandb
 from matplotlib.figure import Figure as Canvas
 
 from unlocked.analysis import claims
-from unlocked.artifact.build import context_of
 from unlocked.items import output
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
+from unlocked.report.build import context_of
 from unlocked.report.sources import Sources
 from unlocked.store import record
 from unlocked.tracking import logger

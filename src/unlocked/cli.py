@@ -210,7 +210,7 @@ def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     if plan.only_shipped:
         from unlocked.report.redraw import build
     else:
-        from unlocked.artifact.build import build
+        from unlocked.report.build import build
     try:
         print(*build(plan.item(name), plan, arguments.results, arguments.figures), sep="\n")
     except Exception as error:
@@ -220,15 +220,15 @@ def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
 
 def runs(arguments: argparse.Namespace) -> None:
     """Write a table of a scale's finished runs, compare them with an earlier table, or restore the shipped runs."""
-    from unlocked.report import runs
+    from unlocked.report import runs_table
 
     sources = read_sources(arguments)
     if arguments.restore:
-        print(runs.restore(sources, arguments.restore))
+        print(runs_table.restore(sources, arguments.restore))
     elif arguments.against:
-        print(runs.compare(runs.table(sources), arguments.against, sources.records))
+        print(runs_table.compare(runs_table.table(sources), arguments.against, sources.records))
     else:
-        print(runs.write(sources, arguments.out or arguments.figures / sources.plan.scale.name / "runs.csv"))
+        print(runs_table.write(sources, arguments.out or arguments.figures / sources.plan.scale.name / "runs.csv"))
 
 
 def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
@@ -267,14 +267,14 @@ def pilot(arguments: argparse.Namespace) -> None:
 
 def report(arguments: argparse.Namespace) -> None:
     """Write the HTML report or the W&B reports."""
-    from unlocked.report import page
+    from unlocked.report import html
     from unlocked.tracking import reports, sync
 
     if not arguments.wandb and (arguments.upload or arguments.dry_run):
         raise SettingError("--upload" if arguments.upload else "--dry-run", True, "is for the W&B reports: add --wandb")
     sources = read_sources(arguments)
     if not arguments.wandb:
-        print(page.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
+        print(html.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
     elif arguments.dry_run:
         print(f"would upload {reports.listing(sources, reports.destination(sources))}")
     else:

@@ -21,7 +21,6 @@ from unlocked.analysis import claims, inference, power, statistics, verdict_item
 from unlocked.analysis.claims import INCONCLUSIVE, NO_DIFFERENCE, NOT_RUN, NOT_SUPPORTED, PIPELINE_CHECK, SUPPORTED
 from unlocked.analysis.inference import Effect, Undefined
 from unlocked.analysis.statistics import Evidence, NotRun
-from unlocked.artifact.build import build, context_of
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
 from unlocked.items import latex
@@ -30,6 +29,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.planning.plan import UNITS, Claim, ClaimConfig, Part, Plan
+from unlocked.report.build import build, context_of
 from unlocked.settings import flatten
 from unlocked.store.record import HISTORY
 

@@ -6,7 +6,6 @@ from dataclasses import replace
 import pandas as pd
 import pytest
 
-from unlocked.artifact.build import context, made
 from unlocked.errors import SettingError
 from unlocked.items import latex
 from unlocked.items.agreement import correlate_ranks, measure_agreement
@@ -16,6 +15,7 @@ from unlocked.items.frames import Frames
 from unlocked.planning import published
 from unlocked.planning.config import SCALES
 from unlocked.planning.plan import Plan
+from unlocked.report.build import context, made
 from unlocked.settings import flatten
 
 COUNTS = {"acid": (6, 7), "forward_gradient": (12, 9)}  # tables and figures

@@ -18,7 +18,6 @@ from matplotlib import image
 from PIL import Image
 
 from unlocked.artifact import train
-from unlocked.artifact.build import build, context_of
 from unlocked.errors import DataError
 from unlocked.gossip import topology
 from unlocked.items import output
@@ -29,6 +28,7 @@ from unlocked.items.table import Table
 from unlocked.papers.acid.methods import GRAPH_ROWS
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
+from unlocked.report.build import build, context_of
 from unlocked.report.sources import Sources
 from unlocked.tracking import reports
 

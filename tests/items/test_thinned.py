@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from unlocked.artifact import train
-from unlocked.artifact.build import build
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.config import load_scale
 from unlocked.planning.plan import Plan
+from unlocked.report.build import build
 
 ACID = {
     "training.data.name": "digits", "training.data.augmentation": "none", "training.data.test_limit": 50,

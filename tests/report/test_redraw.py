@@ -11,11 +11,11 @@ import pandas as pd
 import pytest
 
 from fakes import fake_sources
-from unlocked.artifact import build as builds
 from unlocked.artifact import workflow
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
-from unlocked.report import redraw, runs
+from unlocked.report import build as builds
+from unlocked.report import redraw, runs_table
 from unlocked.report.sources import FIGURES
 from unlocked.store.archive import pack, read
 
@@ -77,7 +77,7 @@ def test_numbers_that_todays_figure_cannot_be_drawn_from(
 def test_from_histories_that_were_shipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One file with the histories of all runs is enough to compute the same numbers as from the records."""
     made = fake_sources(tmp_path / "there")
-    runs.write(made, made.table_of_runs)
+    runs_table.write(made, made.table_of_runs)
     item = made.plan.item("acid_figure_1")
     first = builds.build(item, made.plan, made.results, tmp_path / "first")
     monkeypatch.setattr(redraw, "FIGURES", made.figures)
@@ -90,7 +90,7 @@ def test_from_histories_that_were_shipped(tmp_path: Path, monkeypatch: pytest.Mo
 def test_claims_need_the_histories_of_all_runs_that_are_known(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """If only some histories were shipped, the shipped verdicts are kept."""
     made = fake_sources(tmp_path / "there")
-    runs.write(made, made.table_of_runs)
+    runs_table.write(made, made.table_of_runs)
     pack(made.records[:1], made.table_of_runs.with_suffix(".zip"))
     monkeypatch.setattr(redraw, "FIGURES", made.figures)
     paths = redraw.build(made.plan.item("claims_verdicts"), made.plan, tmp_path / "results", tmp_path)

@@ -14,7 +14,7 @@ from unlocked import cli
 from unlocked.artifact import train
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
-from unlocked.report import runs
+from unlocked.report import runs_table
 from unlocked.report.sources import Sources, read_runs
 from unlocked.store import archive, record
 
@@ -32,7 +32,7 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
 
 @pytest.fixture(scope="module")
 def path(sources: Sources) -> Path:
-    return runs.write(sources, sources.results / "quick" / "runs.csv")
+    return runs_table.write(sources, sources.results / "quick" / "runs.csv")
 
 
 def test_a_row_per_finished_run(sources: Sources, path: Path) -> None:
@@ -95,12 +95,12 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
         shutil.copy(there, own.parent)
     train.train([sources.plan.runs[names[2]]], tmp_path)
     here = Sources(sources.plan, tmp_path, tmp_path / "figures")
-    runs.write(here, own)
+    runs_table.write(here, own)
     assert list(pd.read_csv(own)["run"]) == names[:3]
     assert own.read_text().startswith(path.read_text())
     packed = [line["summary"]["run_id"] for line, _ in archive.read(own.with_suffix(".zip"))]
     assert packed == names[:3]
-    assert list(pd.read_csv(runs.write(here, tmp_path / "here.csv"))["run"]) == names[2:3]
+    assert list(pd.read_csv(runs_table.write(here, tmp_path / "here.csv"))["run"]) == names[2:3]
 
 
 def test_a_call_with_fewer_seeds_takes_nothing_out(tmp_path: Path) -> None:
@@ -112,8 +112,8 @@ def test_a_call_with_fewer_seeds_takes_nothing_out(tmp_path: Path) -> None:
     assert both.runs[names[0]].seed != both.runs[names[-1]].seed
     whole = Plan("quick", (), {"wandb": "disabled"})
     assert {names[0], names[-1]} <= {*whole.runs}
-    runs.write(Sources(whole, tmp_path, tmp_path), path)
-    runs.write(Sources(Plan("quick", ["seeds=[0]"], {"wandb": "disabled"}), tmp_path, tmp_path), path)
+    runs_table.write(Sources(whole, tmp_path, tmp_path), path)
+    runs_table.write(Sources(Plan("quick", ["seeds=[0]"], {"wandb": "disabled"}), tmp_path, tmp_path), path)
     assert len(pd.read_csv(path)) == 2
     assert len([*archive.read(path.with_suffix(".zip"))]) == 2
 
@@ -133,12 +133,12 @@ def test_a_table_that_a_spreadsheet_saved_is_the_same_table(path: Path, tmp_path
 def test_other_numbers_are_shown(sources: Sources, path: Path) -> None:
     """The digest includes every value except measured times. A run with another history is reported as different."""
     history = sources.frames.history.drop(columns="run")
-    assert runs.digest(history.assign(wall_time=0.0)) == runs.digest(history)
+    assert runs_table.digest(history.assign(wall_time=0.0)) == runs_table.digest(history)
     changed = history.copy()
     changed.loc[len(changed) // 2, "value"] += 1e-15
-    assert runs.digest(changed) != runs.digest(history)
-    table = runs.table(sources)
-    text = runs.compare(table.assign(history=["0" * 16, *table["history"][1:]], test_accuracy=0.5), path)
+    assert runs_table.digest(changed) != runs_table.digest(history)
+    table = runs_table.table(sources)
+    text = runs_table.compare(table.assign(history=["0" * 16, *table["history"][1:]], test_accuracy=0.5), path)
     assert f"{table['run'][0]}: differs, though the machine" in text
     assert f"test_accuracy {table['test_accuracy'][0]:.6g} -> 0.5" in text
     assert text.endswith("2 runs compared: 1 same, 0 agrees, 1 differs, 0 undecided")
@@ -165,16 +165,16 @@ def test_elsewhere_the_spread_over_seeds_decides(
     kept.to_csv(tmp_path / "runs.csv", index=False)
     for generation, named in (("another", "another"), (None, "of unknown generation")):
         here = first.assign(generation=generation, history="0" * 16, test_accuracy=0.7 + shift)
-        text = runs.compare(here, tmp_path / "runs.csv")
+        text = runs_table.compare(here, tmp_path / "runs.csv")
         assert f"{first['run'][0]}: {said}: test_accuracy 0.7 -> {0.7 + shift}" in text
         assert text.splitlines()[1].startswith(f"here: {first['processor'][0]} ({named}), threads 1, python")
 
 
 def test_a_run_without_final_values_is_undecided(path: Path, tmp_path: Path) -> None:
     """Some studies have neither accuracy nor loss. However many seeds they have, nothing shows that they agree."""
-    first = pd.read_csv(path).iloc[:1].assign(**dict.fromkeys(runs.METRICS))
+    first = pd.read_csv(path).iloc[:1].assign(**dict.fromkeys(runs_table.METRICS))
     pd.concat(first.assign(run=f"s{k}") for k in range(5)).to_csv(tmp_path / "runs.csv", index=False)
-    text = runs.compare(first.assign(run="s0", generation="another", history="0" * 16), tmp_path / "runs.csv")
+    text = runs_table.compare(first.assign(run="s0", generation="another", history="0" * 16), tmp_path / "runs.csv")
     assert "s0: undecided, as its history is not the same and the table has no final values of it" in text
 
 
@@ -183,7 +183,7 @@ def test_two_runs_that_diverged_agree(path: Path, tmp_path: Path) -> None:
     first = pd.read_csv(path).iloc[:1].assign(status="diverged")
     first.to_csv(tmp_path / "runs.csv", index=False)
     here = first.assign(generation="another", history="0" * 16, train_loss=math.nan)
-    assert f"{first['run'][0]}: agrees, as both diverged\n" in runs.compare(here, tmp_path / "runs.csv")
+    assert f"{first['run'][0]}: agrees, as both diverged\n" in runs_table.compare(here, tmp_path / "runs.csv")
 
 
 def with_seeds(path, accuracies, **columns):
@@ -197,14 +197,14 @@ def with_seeds(path, accuracies, **columns):
 def test_a_run_that_diverged_once_differs(path, tmp_path, then, now):
     there, here = with_seeds(path, [0.70, 0.71, 0.72, 0.73], status=[then, *["completed"] * 3])
     there.to_csv(tmp_path / "runs.csv", index=False)
-    text = runs.compare(here.iloc[:1].assign(status=now), tmp_path / "runs.csv")
+    text = runs_table.compare(here.iloc[:1].assign(status=now), tmp_path / "runs.csv")
     assert f"s0: differs, as it {then} there and {now} here" in text
 
 
 def test_a_diverged_seed_does_not_widen_the_spread(path, tmp_path):
     there, here = with_seeds(path, [0.70, 0.71, 0.72, 0.73, 0.1], status=[*["completed"] * 4, "diverged"])
     there.to_csv(tmp_path / "runs.csv", index=False)
-    text = runs.compare(here.iloc[:1].assign(test_accuracy=0.4), tmp_path / "runs.csv")
+    text = runs_table.compare(here.iloc[:1].assign(test_accuracy=0.4), tmp_path / "runs.csv")
     assert "s0: differs, by the spread of 4 seeds" in text
 
 
@@ -214,7 +214,7 @@ def test_a_shared_shift_is_shown_although_every_run_agrees(path, tmp_path):
     there.to_csv(tmp_path / "runs.csv", index=False)
     here["test_accuracy"] += [-0.008, -0.012, -0.010, 0, 0.3]
     here.loc[3, "history"] = there.loc[3, "history"]
-    assert runs.compare(here, tmp_path / "runs.csv").splitlines()[-3:] == [
+    assert runs_table.compare(here, tmp_path / "runs.csv").splitlines()[-3:] == [
         "  here minus there: mean -1.00, 95 % interval [-1.50, -0.50]",
         "  without sign: median 1.00, largest 1.20 (s1)",
         "5 runs compared: 1 same, 4 agrees, 0 differs, 0 undecided",
@@ -226,21 +226,21 @@ def test_a_table_of_0_1_0_knows_the_records_of_0_1_0(path: Path, tmp_path: Path)
     here = pd.read_csv(path).iloc[:1]
     here.assign(run="former-id").to_csv(tmp_path / "runs.csv", index=False)
     one = SimpleNamespace(folder=Path("results/quick/acid/former-id"), run_id=here["run"][0])
-    assert "1 run compared: 1 same" in runs.compare(here, tmp_path / "runs.csv", [one])
+    assert "1 run compared: 1 same" in runs_table.compare(here, tmp_path / "runs.csv", [one])
 
 
 def test_runs_that_differ_in_the_seed_are_a_group() -> None:
     """Groups follow from the settings, not from the names of the runs."""
     plan = Plan("quick", ["seeds=[0,1]", *FEW[1:]], only=["acid_figure_1"])
-    groups = pd.Series({name: runs.group(run) for name, run in plan.runs.items()})
+    groups = pd.Series({name: runs_table.group(run) for name, run in plan.runs.items()})
     assert set(groups.value_counts()) == {2}
 
 
 def test_nothing_to_compare_is_one_line(sources: Sources, path: Path, tmp_path: Path) -> None:
     """An error is raised if there are no runs here, if the table does not exist, and if the file is something else."""
     with pytest.raises(DataError, match="none of the runs"):
-        runs.compare(runs.table(Sources(sources.plan, tmp_path, tmp_path)), path)
+        runs_table.compare(runs_table.table(Sources(sources.plan, tmp_path, tmp_path)), path)
     (tmp_path / "other.csv").write_text("run,paper\nx,acid\n")
     for name in ("missing", "other"):
         with pytest.raises(DataError, match=rf"{name}\.csv: no table of runs"):
-            runs.compare(runs.table(sources), tmp_path / f"{name}.csv")
+            runs_table.compare(runs_table.table(sources), tmp_path / f"{name}.csv")

@@ -15,7 +15,7 @@ from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.report import page, runs
+from unlocked.report import html, runs_table
 from unlocked.report.sources import Sources, read_runs, show
 from unlocked.store import archive
 from unlocked.store.record import folder_of
@@ -33,7 +33,7 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
 
 def test_the_page_shows_what_was_shipped(sources: Sources) -> None:
     """Shipped runs are listed with their durations, and every item that uses them says so."""
-    text = page.render(sources)
+    text = html.render(sources)
     assert re.search(rf"{len(TABLE)} \(\d+ diverged\), shipped with this version", text)
     for row in TABLE.head(40).itertuples():
         start = text.index(f'<tr id="{row.run}">')
@@ -53,8 +53,8 @@ def test_scales_stand_side_by_side(sources: Sources, tmp_path: Path) -> None:
     assert {"quick", "reduced"} <= {one.plan.scale.name for one in quick.beside()}
     both = {"quick": quick, "reduced": sources}
     known = set(pd.read_csv(sources.verdicts)["id"])
-    assert {row["id"] for row in page.verdict_rows(both) if "reduced" in row["scales"]} == known
-    shown = page.columns_of(quick.plan.item("acid_figure_1"), both, quick)
+    assert {row["id"] for row in html.verdict_rows(both) if "reduced" in row["scales"]} == known
+    shown = html.columns_of(quick.plan.item("acid_figure_1"), both, quick)
     assert "reduced" in [column["scale"] for column in shown["columns"]]
 
 
@@ -71,7 +71,7 @@ def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Pat
 def test_shipped_histories_are_those_of_the_table(scale: str) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
     packed = archive.read(FIGURES / scale / "runs.zip")
-    digests = {line["summary"]["run_id"]: runs.digest(history) for line, history in packed}
+    digests = {line["summary"]["run_id"]: runs_table.digest(history) for line, history in packed}
     assert digests
     assert digests == read_runs(FIGURES / scale / "runs.csv")["history"][[*digests]].to_dict()
 
@@ -85,7 +85,7 @@ def test_every_shipped_run_has_a_history(scale: str, tmp_path: Path) -> None:
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:
     with pytest.raises(DataError, match="stays as it is"):
-        runs.write(sources, FIGURES / "reduced" / "runs.csv")
+        runs_table.write(sources, FIGURES / "reduced" / "runs.csv")
 
 
 def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
@@ -94,7 +94,7 @@ def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
     The page says that such a table was built here, because it is not the shipped one.
     """
     made = fake_sources(tmp_path)
-    runs.write(made, made.table_of_runs)
+    runs_table.write(made, made.table_of_runs)
     there, lost = made.plan.item("acid_figure_1"), made.plan.item("forward_gradient_width")
     for name in set(lost.runs) - set(there.runs):
         shutil.rmtree(folder_of(made.results, made.plan.runs[name]), ignore_errors=True)
@@ -105,4 +105,4 @@ def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
     assert show(there, own)["facts"]["Runs"] == str(len(there.runs))
     assert show(lost, own)["facts"]["Runs"] == f"{len(lost.runs)}, built here earlier"
     assert show(lost, own)["facts"]["Cost"] == show(lost, made)["facts"]["Cost"]
-    assert "completed, built here earlier" in set(page.list_of_runs("forward_gradient", own)["Status"])
+    assert "completed, built here earlier" in set(html.list_of_runs("forward_gradient", own)["Status"])

@@ -14,7 +14,7 @@ from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 from fakes import SMALL, fake_record, fake_sources, wandb_here
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
-from unlocked.report import runs
+from unlocked.report import runs_table
 from unlocked.report.sources import FIGURES, Sources, read_runs
 from unlocked.store import archive
 from unlocked.tracking import logger, reports, summary_run, sync
@@ -29,7 +29,7 @@ def made(tmp_path_factory):
 def three(made, tmp_path):
     """Sources of three runs: one shipped with its history, one trained again with another result, one only listed."""
     own = Sources(made.plan, tmp_path / "results", shutil.copytree(made.figures, tmp_path / "figures"))
-    runs.table(made).head(3).to_csv(own.table_of_runs, index=False)
+    runs_table.table(made).head(3).to_csv(own.table_of_runs, index=False)
     archive.pack(made.records[:1], own.shipped_runs)
     again = [
         dataclasses.replace(one, history=one.history.assign(value=0.75), summary=one.summary | {"metrics": {}})

@@ -2,6 +2,7 @@
 
 # Modules that have moved.
 MODULES: dict[str, str] = {
+    "artifact.build": "report.build",
     "artifact.captions": "planning.captions",
     "artifact.config": "planning.config",
     "artifact.files": "_utils.paths",
@@ -33,9 +34,12 @@ MODULES: dict[str, str] = {
     "report.inference": "analysis.inference",
     "report.items": "analysis.verdict_items",
     "report.mirrors": "tracking.sync",
+    "report.page": "report.html",
+    "report.pictures": "report.html_images",
     "report.pilot": "analysis.lr_selection",
     "report.power": "analysis.power",
     "report.printed": "analysis.printed",
+    "report.runs": "report.runs_table",
     "report.statistics": "analysis.statistics",
     "report.summary": "tracking.summary_run",
     "report.wandb": "tracking.reports",

@@ -141,7 +141,8 @@ def fork(listener: socket.socket, act: Act, teach: socket.socket) -> set[int]:
 
 def prepare(words: list[str]) -> None:
     """Load what a command needs before forking, so that later forks have it, too."""
-    from unlocked.artifact import build, train
+    from unlocked.artifact import train
+    from unlocked.report import build
 
     if words[0] == "item":
         build.share()

@@ -1,1 +1,1 @@
-"""Verdicts on the papers' claims, HTML and W&B reports, the table of runs, and the cost of figures and tables."""
+"""Tables and figures from records, and the pages that show them: HTML report, table of runs, costs and docs."""

@@ -25,7 +25,7 @@ from unlocked.papers.acid.methods import named
 from unlocked.papers.forward_gradient import tables
 from unlocked.planning.plan import Plan
 from unlocked.report import costs, overview
-from unlocked.report.runs import group
+from unlocked.report.runs_table import group
 from unlocked.report.sources import FIGURES, SUMS, Sources
 from unlocked.store.record import Record, frames
 

@@ -16,13 +16,13 @@ from pathlib import Path
 import pandas as pd
 
 from unlocked._utils.console import say
-from unlocked.artifact import build as builds
 from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.report import build as builds
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive
 from unlocked.store.record import Record, frames

@@ -19,7 +19,6 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils import csv_reader, paths
-from unlocked.artifact.build import records_there
 from unlocked.errors import DataError, named
 from unlocked.items.context import facts
 from unlocked.items.frames import Frames
@@ -28,6 +27,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import migrations
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.report.build import records_there
 from unlocked.settings import flatten
 from unlocked.store import archive, record
 from unlocked.vision.data import DATASETS

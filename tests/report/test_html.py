@@ -21,7 +21,7 @@ from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import CLAIMS, Plan
-from unlocked.report import page as report
+from unlocked.report import html as report
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.settings import flatten
 from unlocked.tracking.logger import group_of

@@ -23,7 +23,7 @@ from unlocked.items.table import NONE, OURS, PUBLISHED, Table
 from unlocked.papers import PAPERS
 from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.report import pictures
+from unlocked.report import html_images
 from unlocked.report.sources import Sources, origin_of, show
 from unlocked.settings import flatten
 from unlocked.tracking.logger import group_of
@@ -288,7 +288,7 @@ def render(sources: Sources) -> str:
     script = (TEMPLATES / "page.js").read_text()
     options: dict[str, Any] = {"autoescape": True, "trim_blocks": True, "lstrip_blocks": True}
     environment = Environment(loader=FileSystemLoader(TEMPLATES), undefined=StrictUndefined, **options)
-    filters = (data_uri, human_bytes, measured, pictures.preview, pictures.tiles, plural)
+    filters = (data_uri, human_bytes, measured, html_images.preview, html_images.tiles, plural)
     groups = {name: group_of(run) for name, run in sources.plan.runs.items()}
     environment.filters |= {f.__name__: f for f in filters} | {"group": lambda name: groups.get(name, name)}
     environment.filters |= {"published": _format_published, "headers": _shorten_headers}

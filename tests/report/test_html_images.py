@@ -11,7 +11,7 @@ import pytest
 from matplotlib.figure import Figure
 from PIL import Image
 
-from unlocked.report import pictures
+from unlocked.report import html_images
 
 
 def drawn(path: Path, panels: int, shared: bool, own_legends: bool = False) -> Path:
@@ -36,21 +36,21 @@ def drawn(path: Path, panels: int, shared: bool, own_legends: bool = False) -> P
 def test_panels_with_axes_of_their_own_are_cut(panels: int, shared: bool, rows: list[int], tmp_path: Path) -> None:
     """Nothing that is drawn gets lost, and panels that share an axis stay together."""
     path = drawn(tmp_path / "figure.png", panels, shared)
-    found = pictures.tiles(path, 680)
+    found = html_images.tiles(path, 680)
     assert [len(row) for row in found] == rows
     parts = [Image.open(io.BytesIO(base64.b64decode(tile.source.partition(",")[2]))) for row in found for tile in row]
-    ink = [int((np.asarray(part.convert("L")) < pictures.DARK).sum()) for part in parts]
-    assert sum(ink) == pytest.approx((np.asarray(Image.open(path).convert("L")) < pictures.DARK).sum(), rel=0.02)
+    ink = [int((np.asarray(part.convert("L")) < html_images.DARK).sum()) for part in parts]
+    assert sum(ink) == pytest.approx((np.asarray(Image.open(path).convert("L")) < html_images.DARK).sum(), rel=0.02)
     assert all(sum(tile.exact for tile in row) <= 680 for row in found)
 
 
 @pytest.mark.parametrize("panels", [2, 3])
 def test_a_legend_of_one_panel_stays_with_it(panels: int, tmp_path: Path) -> None:
     path = drawn(tmp_path / "figure.png", panels, shared=False, own_legends=True)
-    assert [[tile.height for tile in row] for row in pictures.tiles(path, 680)] == [[240] * panels]
+    assert [[tile.height for tile in row] for row in html_images.tiles(path, 680)] == [[240] * panels]
 
 
 def test_a_blank_picture(tmp_path: Path) -> None:
     Image.new("RGB", (400, 300), "white").save(tmp_path / "blank.png")
-    ((tile,),) = pictures.tiles(tmp_path / "blank.png", 200)
+    ((tile,),) = html_images.tiles(tmp_path / "blank.png", 200)
     assert (tile.width, tile.height) == (200, 150)
