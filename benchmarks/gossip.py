@@ -27,7 +27,6 @@ import torch
 from threadpoolctl import threadpool_limits
 from torch.nn.functional import cross_entropy
 
-from unlocked.artifact.train import data_key, load_data, training_of
 from unlocked.papers import PAPERS
 from unlocked.papers.acid.common import build_model
 from unlocked.papers.acid.settings import Acid, Evaluation, LargeBatch, Network, PartitionedData, SimulatorRuntime
@@ -35,6 +34,7 @@ from unlocked.papers.acid.training import GossipTraining
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.planning.config import Bases, load_scale
+from unlocked.training.runner import data_key, load_data, training_of
 from unlocked.vision.data import Dataset
 
 

@@ -21,13 +21,13 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
-from unlocked.artifact.train import training_of
 from unlocked.gossip.workers import bind, flat_parameters
 from unlocked.papers import PAPERS
 from unlocked.papers.acid.common import build_model
 from unlocked.papers.run import Run
 from unlocked.planning.config import Bases, load_scale
 from unlocked.planning.plan import Plan
+from unlocked.training.runner import training_of
 from unlocked.vision import models
 
 EPOCHS, IMAGES = 300, 50_000  # of a CIFAR-10 run of the A²CiD² paper at the scale `paper`

@@ -54,8 +54,8 @@ TESTS = {  # for every file, the tests that should notice errors in it
     "report/claims": CLAIMS,
     "report/statistics": CLAIMS,
     "artifact/record": "tests/store/test_record.py",
-    "artifact/loop": "tests/artifact/test_loop.py",
-    "artifact/folders": "tests/store/test_record.py tests/artifact/test_loop.py tests/artifact/test_train.py",
+    "artifact/loop": "tests/training/test_loop.py",
+    "artifact/folders": "tests/store/test_record.py tests/training/test_loop.py tests/training/test_runner.py",
     "vision/partition": "tests/vision/test_partition.py",
 }
 SWAPS = [(ast.Lt, ast.LtE), (ast.Gt, ast.GtE), (ast.Eq, ast.NotEq), (ast.Is, ast.IsNot), (ast.In, ast.NotIn)]

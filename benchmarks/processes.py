@@ -29,7 +29,6 @@ from torch import nn
 from torch.nn.parallel import DistributedDataParallel
 
 from gossip import BATCH, IMAGES, SIZE
-from unlocked.artifact import train
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.clock import Slowdown
 from unlocked.gossip.distributed import rendezvous
@@ -42,6 +41,7 @@ from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.papers.acid.tables import distributions
 from unlocked.planning.config import Bases, load_scale
 from unlocked.store import record
+from unlocked.training import runner
 from unlocked.vision.data import Dataset
 
 # Ratios. All runs train on random data without evaluations, with two workers, or with four that sleep for most of the
@@ -340,7 +340,7 @@ def agreement(graph: str, rate: float, seeds: int, results: Path) -> pages.Rows:
     bases = Bases(PAPERS["acid"], load_scale("quick"), {"wandb": "disabled"})
     cases = itertools.product(METHODS, ENGINES.values(), range(seeds))
     runs = [bases.run({**shared, **engine, "method": method, "seed": seed}) for method, engine, seed in cases]
-    train.train(runs, results)
+    runner.train(runs, results)
     frames = record.frames(record.load(record.folder_of(results, run)) for run in runs)
     talks = 2 * frames.runs["counts.communications"] / frames.runs["counts.gradients"]
     means = frames.runs.assign(talks=talks, distance=settled(frames, "consensus_distance"))

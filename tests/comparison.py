@@ -9,11 +9,11 @@ from typing import Any
 import pandas as pd
 import pytest
 
-from unlocked.artifact import loop, train
 from unlocked.errors import Interrupted
 from unlocked.papers.run import Run
 from unlocked.store import integrity, record
 from unlocked.store.record import Record
+from unlocked.training import loop, runner
 
 
 class StopAfter:
@@ -30,7 +30,7 @@ class StopAfter:
 
 def train_here(run: Run, results: Path, data: Any, stop: Any = None) -> Record:
     """Train a run on data that is already loaded, and return its record."""
-    train.train_one(run, results, data, (), stop)
+    runner.train_one(run, results, data, (), stop)
     return record.load(record.folder_of(results, run))
 
 

@@ -98,10 +98,10 @@ def results(tmp_path: Path) -> Path:
 @pytest.fixture
 def trained(results: Path) -> Train:
     """Return a function that trains a run into `results` and returns its record."""
-    from unlocked.artifact import train
+    from unlocked.training import runner
 
     def go(run: Run) -> record.Record:
-        train.train([run], results)
+        runner.train([run], results)
         return record.load(record.folder_of(results, run))
 
     return go
@@ -110,10 +110,10 @@ def trained(results: Path) -> Train:
 @pytest.fixture(scope="session")
 def data_of() -> Callable[[Run], Any]:
     """Return a function that returns the data set of a run. Each data set is loaded only once."""
-    from unlocked.artifact import train
+    from unlocked.training import runner
 
-    load = functools.cache(train.load_data)
-    return lambda run: load(train.data_key(run))
+    load = functools.cache(runner.load_data)
+    return lambda run: load(runner.data_key(run))
 
 
 @pytest.fixture(scope="session")

@@ -176,7 +176,7 @@ def train(arguments: argparse.Namespace) -> None:
     """Train runs described in config files, or runs of the plan."""
     runs, items = wanted_runs(arguments)
     from unlocked import launcher
-    from unlocked.artifact.train import train
+    from unlocked.training.runner import train
 
     done = train(runs, arguments.results, items, arguments.again)
     if (here := launcher.place()) is not None and here.rank:
@@ -399,7 +399,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parsed = parser().parse_args(arguments)
     paths.find_home()
     if arguments is None and parsed.action is train:  # a program that calls `main` keeps its allocator as it is
-        from unlocked.artifact import allocator
+        from unlocked.training import allocator
 
         allocator.keep_freed_memory()
     return outcome(parsed.action, parsed)

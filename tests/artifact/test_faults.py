@@ -21,12 +21,12 @@ import pytest
 from comparison import assert_same_records
 from flow import LITTLE, environment, finish, workflow
 from unlocked import cli
-from unlocked.artifact import train
 from unlocked.artifact.workflow import Setup
 from unlocked.errors import StorageError, storage_error
 from unlocked.papers.run import Run
 from unlocked.store import record
 from unlocked.tracking import logger
+from unlocked.training import runner
 
 pytestmark = pytest.mark.faults
 
@@ -130,7 +130,7 @@ def test_a_file_system_without_locks(
 
     monkeypatch.setattr(fcntl, "flock", refuse)
     run = tiny_run()
-    assert train.train([run], results) == [run.id]
+    assert runner.train([run], results) == [run.id]
     assert len(lines_of(capsys.readouterr().err, "no file locks")) == 1
 
 
@@ -166,7 +166,7 @@ def test_a_full_disk_is_one_line_and_loses_nothing(
     Once there is space again, the next call produces identical results.
     """
     there, results = [tiny_run(seed=seed) for seed in (0, 1)], small_disk / "results"
-    train.train(there[:1], results)
+    runner.train(there[:1], results)
     earlier = {path: path.read_bytes() for path in record.folder_of(results, there[0]).iterdir() if path.is_file()}
     filler = fill(small_disk)
     capsys.readouterr()
@@ -175,8 +175,8 @@ def test_a_full_disk_is_one_line_and_loses_nothing(
     assert "space" in said
     assert {path: path.read_bytes() for path in earlier} == earlier != {}
     filler.unlink()
-    assert train.train(there, results) == [there[1].id]
-    train.train(there, tmp_path / "whole")
+    assert runner.train(there, results) == [there[1].id]
+    runner.train(there, tmp_path / "whole")
     assert_same_records(results, tmp_path / "whole")
 
 
@@ -190,7 +190,7 @@ def test_a_workflow_on_a_full_disk_is_one_line_and_loses_nothing(
     """
     little = LITTLE.replace("epochs=60", "epochs=3")
     settings, there = (f"results={small_disk / 'results'}",), tiny_run()
-    train.train([there], small_disk / "results")
+    runner.train([there], small_disk / "results")
     folder = record.folder_of(small_disk / "results", there)
     earlier = {path: path.read_bytes() for path in folder.iterdir() if path.is_file()}
     assert earlier
@@ -202,7 +202,7 @@ def test_a_workflow_on_a_full_disk_is_one_line_and_loses_nothing(
     assert {path: path.read_bytes() for path in earlier} == earlier
     filler.unlink()
     assert finish(workflow("acid_figure_1", settings=settings, little=little), tmp_path).returncode == 0
-    train.train([there], tmp_path / "whole")
+    runner.train([there], tmp_path / "whole")
     undisturbed = workflow("acid_figure_1", settings=("results=whole",), little=little)
     assert finish(undisturbed, tmp_path).returncode == 0
     assert_same_records(small_disk / "results", tmp_path / "whole")
@@ -224,8 +224,8 @@ def test_a_write_that_is_cut_short_is_one_line(
     assert done.returncode == 2, done.stderr
     assert len(done.stderr.splitlines()) == len(lines_of(done.stderr, str(results / "quick" / "acid"))) == 1
     assert not list(results.rglob("checkpoint.new"))
-    train.train([long_run], results)
-    train.train([long_run], tmp_path / "whole")
+    runner.train([long_run], results)
+    runner.train([long_run], tmp_path / "whole")
     assert_same_records(results, tmp_path / "whole")
 
 
@@ -348,4 +348,4 @@ def test_a_folder_in_the_place_of_a_checkpoint_is_named(long_run: Run, results: 
     folder = record.partial(record.folder_of(results, long_run)) / "checkpoint.new"
     folder.mkdir(parents=True)
     with pytest.raises(StorageError, match=f"{folder}: Is a directory"):
-        train.train([long_run], results)
+        runner.train([long_run], results)

@@ -9,9 +9,9 @@ import pytest
 import torch
 
 from unlocked import fingerprint
-from unlocked.artifact.train import data_key, load_data, training_of
 from unlocked.papers import PAPERS
 from unlocked.planning import config
+from unlocked.training.runner import data_key, load_data, training_of
 
 PASSIVE = ("unlocked.vision.data.registry.Description",)  # only stores what a registration passes to it
 ROOT = Path(fingerprint.__file__).parent

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 import torch
 
-from unlocked.artifact.train import training_of
 from unlocked.gossip.distributed import async_gossip  # must be imported before a process group exists
 from unlocked.gossip.workers import Streams
+from unlocked.training.runner import training_of
 
 
 @pytest.fixture(scope="session")

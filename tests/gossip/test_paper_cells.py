@@ -9,9 +9,9 @@ import pytest
 import torch
 from trainings import advance_all
 
-from unlocked.artifact.train import training_of
 from unlocked.papers.acid.paper import kind_of
 from unlocked.settings import build, nest
+from unlocked.training.runner import training_of
 from unlocked.vision.data import Dataset, Split
 
 pytestmark = pytest.mark.slow

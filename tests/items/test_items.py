@@ -17,7 +17,6 @@ import pytest
 from matplotlib import image
 from PIL import Image
 
-from unlocked.artifact import train
 from unlocked.errors import DataError
 from unlocked.gossip import topology
 from unlocked.items import output
@@ -31,6 +30,7 @@ from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.report.build import build, context_of
 from unlocked.report.sources import Sources
 from unlocked.tracking import reports
+from unlocked.training import runner
 
 ACID = {
     "workers": [4], "largest": 4, "rates": [1.0, 2.0], "straggler_workers": 4, "horizon": 30, "engine_epochs": 1,
@@ -76,7 +76,7 @@ def results(small: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("results")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(estimator_error, "DRAWS", 2)
-        train.train(list(small.runs.values()), folder)
+        runner.train(list(small.runs.values()), folder)
     return folder
 
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact import train
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.config import load_scale
 from unlocked.planning.plan import Plan
 from unlocked.report.build import build
+from unlocked.training import runner
 
 ACID = {
     "training.data.name": "digits", "training.data.augmentation": "none", "training.data.test_limit": 50,
@@ -40,7 +40,7 @@ def test_items_with_runs_of_their_own_are_drawn(scale: str, tmp_path: Path, monk
         if "needs" in changes and item != "stability"  # it takes minutes to measure curvatures
     ]
     plan = Plan(scale, OVERRIDES, {"wandb": "disabled"}, only=chosen)
-    train.train(list(plan.runs.values()), tmp_path / "results")
+    runner.train(list(plan.runs.values()), tmp_path / "results")
     for item in plan.items.values():
         files = build(item, plan, tmp_path / "results", tmp_path / "figures")
         assert sorted(path.suffix[1:] for path in files) == sorted(item.suffixes), item.name

@@ -16,7 +16,6 @@ from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
 
 from unlocked import cli
-from unlocked.artifact import train
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -25,6 +24,7 @@ from unlocked.planning.config import ScaleHead
 from unlocked.planning.plan import Plan
 from unlocked.settings import Settings, Spec, dotted, names, specs
 from unlocked.store import record
+from unlocked.training import runner
 
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
 FORWARD = {"paper": "forward_gradient"}
@@ -107,8 +107,8 @@ def test_what_is_allowed_is_trained(
 ) -> None:
     """A run with settings at the end of their range is trained; it completes or diverges, and leaves a record."""
     run = tiny_run(asked | {"optim.epochs": 0.1})
-    train.check_machine(run)
-    train.train_one(run, results, data_of(run), (), None)
+    runner.check_machine(run)
+    runner.train_one(run, results, data_of(run), (), None)
     made = record.load(record.folder_of(results, run))
     assert made.summary["status"] in ("completed", "diverged")
     assert made.summary["counts"]["gradients"] > 0

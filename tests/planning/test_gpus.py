@@ -9,10 +9,11 @@ import torch
 from comparison import StopAfter, train_here
 from papers.forward_gradient.runs import tiny
 from pretended_gpus import pretended_gpus
-from unlocked.artifact import doctor, loop, train
+from unlocked.artifact import doctor
 from unlocked.errors import Interrupted, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning import gpus
+from unlocked.training import loop, runner
 
 SECOND = {"runtime.device": "cuda:1"}
 FEW = {"data.train_limit": 32, "data.test_limit": 16, "evaluation.points": 2, "evaluation.recalibration_batches": 1}
@@ -83,8 +84,8 @@ def test_a_run_on_the_second_gpu(paper, settings, tiny_run, results, monkeypatch
     run = tiny_run(settings | SECOND) if paper == "acid" else tiny(**settings | SECOND)
     monkeypatch.setattr(loop, "STEPS_PER_LOOK", 1)
     with pretended_gpus() as used:
-        train.check_machine(run)
-        data = train.load_data(train.data_key(run))
+        runner.check_machine(run)
+        data = runner.load_data(runner.data_key(run))
         with pytest.raises(Interrupted):
             train_here(run, results, data, StopAfter(0))
         summary = train_here(run, results, data).summary
@@ -128,7 +129,7 @@ def test_an_old_driver(tiny_run, monkeypatch):
     assert said_by_doctor().startswith("! gpu")
     assert "needs driver 580 or newer" in said_by_doctor()
     with pytest.raises(SettingError, match=r"0 usable GPUs: .*needs driver 580 or newer"):
-        train.check_machine(tiny_run({"runtime.device": "cuda"}))
+        runner.check_machine(tiny_run({"runtime.device": "cuda"}))
 
 
 @pytest.fixture
@@ -149,12 +150,12 @@ def test_which_gpus_have_kernels(old_and_new, capability, works):
 
 
 def test_only_the_chosen_gpu_counts(old_and_new, tiny_run):
-    train.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
+    runner.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
     with pytest.raises(SettingError, match=r"GPU 0 has compute capability 7\.0, this torch has kernels for 7\.5, 8\.0"):
-        train.check_machine(tiny_run({"runtime.device": "cuda"}))
+        runner.check_machine(tiny_run({"runtime.device": "cuda"}))
     old_and_new.setattr("torch.cuda.get_device_capability", [(8, 0), (7, 5)].__getitem__)
     with pytest.raises(SettingError, match="use float32"):
-        train.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
+        runner.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
 
 
 def test_doctor_measures_on_a_gpu_that_works(old_and_new):
@@ -170,7 +171,7 @@ def test_nccl_needs_a_gpu_for_each_worker(tiny_run, workers, device, gives):
     run = tiny_run(settings | {"workers": workers, "runtime.device": device})
     with pretended_gpus():
         if gives is None:
-            train.check_machine(run)
+            runner.check_machine(run)
         else:
             with pytest.raises(SettingError, match=f"gives them {gives}: use gloo"):
-                train.check_machine(run)
+                runner.check_machine(run)

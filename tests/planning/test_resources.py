@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from unlocked.artifact import train
 from unlocked.errors import SettingError
 from unlocked.planning import resources
 from unlocked.planning.plan import Plan
 from unlocked.planning.resources import of_job
+from unlocked.training import runner
 
 
 def test_a_job_asks_for_more_than_its_estimate(tiny_run: Any) -> None:
@@ -60,12 +60,12 @@ def test_what_a_machine_does_not_have_is_refused_before_it_starts(
     """The one-line error has the estimate and the option that starts the run anyway; nothing is written."""
     run = tiny_run(settings)
     with pytest.raises(SettingError) as caught:
-        train.train([tiny_run(), run], results)
+        runner.train([tiny_run(), run], results)
     assert "\n" not in str(caught.value)
     assert says in str(caught.value)
     assert "--runtime force=true" in str(caught.value)
     assert not results.exists()
-    train.check_machine(tiny_run({**settings, "runtime.force": True}))
+    runner.check_machine(tiny_run({**settings, "runtime.force": True}))
 
 
 def test_bfloat16_needs_units_for_it(tiny_run: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,10 +75,10 @@ def test_bfloat16_needs_units_for_it(tiny_run: Any, tmp_path: Path, monkeypatch:
     monkeypatch.setattr(resources, "CPU", flags)
     flags.write_text("flags : avx2 avx512f avx512_vnni\n")
     with pytest.raises(SettingError, match=r"runtime.precision = 'bfloat16': .* use float32, or --runtime force=true"):
-        train.check_machine(run)
-    train.check_machine(tiny_run({"runtime.precision": "bfloat16", "runtime.force": True}))
+        runner.check_machine(run)
+    runner.check_machine(tiny_run({"runtime.precision": "bfloat16", "runtime.force": True}))
     flags.write_text("flags : avx512_bf16 avx512f\n")
-    train.check_machine(run)
+    runner.check_machine(run)
 
 
 @pytest.mark.usefixtures("small_machine")
@@ -89,10 +89,10 @@ def test_what_a_machine_has_is_not_refused(tiny_run: Any, monkeypatch: pytest.Mo
     """
     for scale in ("quick", "reduced"):
         for run in Plan(scale).runs.values():
-            train.check_machine(run)
+            runner.check_machine(run)
     run = tiny_run({"engine": "processes", "workers": 100})
-    monkeypatch.setattr(train.launcher, "place", lambda: object())
-    train.check_machine(run)
+    monkeypatch.setattr(runner.launcher, "place", lambda: object())
+    runner.check_machine(run)
 
 
 def test_the_memory_of_a_job_is_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

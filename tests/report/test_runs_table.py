@@ -11,12 +11,12 @@ import pandas as pd
 import pytest
 
 from unlocked import cli
-from unlocked.artifact import train
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
 from unlocked.report.sources import Sources, read_runs
 from unlocked.store import archive, record
+from unlocked.training import runner
 
 FEW = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=2"]
 
@@ -26,7 +26,7 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
     """Return sources with two trained runs of one figure."""
     results = tmp_path_factory.mktemp("first")
     plan = Plan("quick", FEW, {"wandb": "disabled"}, ["acid_figure_1"])
-    train.train(list(plan.runs.values())[:2], results)
+    runner.train(list(plan.runs.values())[:2], results)
     return Sources(plan, results, results)
 
 
@@ -67,7 +67,7 @@ def test_shipped_runs_are_restored(sources: Sources, path: Path, tmp_path: Path,
     for count in ("2 runs", "0 runs"):
         assert cli.main(["runs", "--restore", *there]) == 0
         assert capsys.readouterr().out == f"{count} of {path.with_suffix('.zip')} restored in {tmp_path}\n"
-    assert train.train([sources.plan.runs[name] for name in pd.read_csv(path)["run"]], tmp_path) == []
+    assert runner.train([sources.plan.runs[name] for name in pd.read_csv(path)["run"]], tmp_path) == []
     assert cli.main(["runs", "--restore", *there[:-1], str(tmp_path)]) != 0
     assert "the runs of the scale quick have to be trained" in capsys.readouterr().err
 
@@ -93,7 +93,7 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
     own.parent.mkdir(parents=True)
     for there in (path, path.with_suffix(".zip")):
         shutil.copy(there, own.parent)
-    train.train([sources.plan.runs[names[2]]], tmp_path)
+    runner.train([sources.plan.runs[names[2]]], tmp_path)
     here = Sources(sources.plan, tmp_path, tmp_path / "figures")
     runs_table.write(here, own)
     assert list(pd.read_csv(own)["run"]) == names[:3]
@@ -107,7 +107,7 @@ def test_a_call_with_fewer_seeds_takes_nothing_out(tmp_path: Path) -> None:
     """The scale's table keeps the runs that other calls have added."""
     both = Plan("quick", ["acid.workers=[4]", "acid.largest=4"], {"wandb": "disabled"}, ["acid_pure_gossip"])
     names = list(both.runs)
-    train.train([both.runs[names[0]], both.runs[names[-1]]], tmp_path)
+    runner.train([both.runs[names[0]], both.runs[names[-1]]], tmp_path)
     path = tmp_path / "quick" / "runs.csv"
     assert both.runs[names[0]].seed != both.runs[names[-1]].seed
     whole = Plan("quick", (), {"wandb": "disabled"})

@@ -10,7 +10,6 @@ import yaml
 
 from unlocked import record as public
 from unlocked.analysis import claims
-from unlocked.artifact import train
 from unlocked.errors import DataError
 from unlocked.fingerprint import history
 from unlocked.planning import config, migrations
@@ -18,6 +17,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import sources
 from unlocked.settings import flatten, nest
 from unlocked.store import integrity, record
+from unlocked.training import runner
 
 STORED = Path(__file__).parents[1] / "stored"
 FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
@@ -49,7 +49,7 @@ def test_nothing_is_trained_again(tmp_path: Path) -> None:
     results = shutil.copytree(STORED / "0.1.0" / "results", tmp_path / "results")
     before = {path: path.read_bytes() for path in results.rglob("*") if path.is_file()}
     runs = [record.load(path).run for path in FOLDERS if "0.1.0" in path.parts]
-    assert train.train(runs, results) == []
+    assert runner.train(runs, results) == []
     assert {path: path.read_bytes() for path in results.rglob("*") if path.is_file()} == before
     table = public.load_all(results)
     assert set(table["run_id"]) == {run.id for run in runs}
@@ -100,7 +100,7 @@ def test_a_checkpoint_goes_on(
         monkeypatch.setattr(history, "agrees", lambda made, run: made["code"] == "833a729d0c4db39f")
         settings = {"study": "quadratic", "workers": 4, "quadratic.dimension": 5, "quadratic.horizon": 25}
         run = config.run_from({"paper": "acid", **settings, "evaluation.points": 4, "runtime.wandb": "disabled"})
-        assert train.train([run], results) == [run.id]
+        assert runner.train([run], results) == [run.id]
         assert record.load(record.folder_of(results, run)).summary["provenance"]["resumed"] == resumed
         assert words in capfd.readouterr().err
 

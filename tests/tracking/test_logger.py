@@ -20,13 +20,13 @@ import pytest
 
 from comparison import StopAfter, assert_same_record, train_here
 from fakes import WandbServer, wandb_here, wandb_server
-from unlocked.artifact import tracking
 from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.store import record
 from unlocked.store.record import Record
 from unlocked.tracking import logger
+from unlocked.training import recorder
 
 MakeRun = Callable[..., Run]
 WANDB = Path(sys.executable).with_name("wandb")
@@ -50,10 +50,10 @@ def mirrored(folder: Path) -> dict[int, dict[str, Any]]:
 @pytest.fixture(scope="module")
 def tracked(tiny_run: MakeRun, data_of: Callable, tmp_path_factory: pytest.TempPathFactory) -> Record:
     """The record of a run that has an offline W&B run."""
-    from unlocked.artifact import train
+    from unlocked.training import runner
 
     run, results = tiny_run({"runtime.wandb": "offline"}), tmp_path_factory.mktemp("tracked")
-    train.train_one(run, results, data_of(run), ["acid_table_4"], None)
+    runner.train_one(run, results, data_of(run), ["acid_table_4"], None)
     return record.load(record.folder_of(results, run))
 
 
@@ -111,7 +111,7 @@ def test_disabled_writes_no_wandb_folder(tiny_run: MakeRun, trained: Callable, t
 def test_wandb_is_offline_unless_asked_otherwise_and_imported_late() -> None:
     """W&B runs are offline by default, and wandb, which is slow to import, is imported only when it is used."""
     assert Run(scale="quick").runtime.wandb == "offline"
-    code = "import sys, unlocked.artifact.train; sys.exit('wandb' in sys.modules)"
+    code = "import sys, unlocked.training.runner; sys.exit('wandb' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0
 
 
@@ -119,7 +119,7 @@ def test_log_and_finish(tiny_run: MakeRun, tmp_path: Path) -> None:
     """Scalars and sequences become rows; the summary has the last value of each scalar, or None if it is not finite."""
     data: Any = SimpleNamespace(name="digits", source="here", checksum="0", copies="")
     run = tiny_run(seed=3)
-    made = tracking.Recorder(record.folder_of(tmp_path, run), run)
+    made = recorder.Recorder(record.folder_of(tmp_path, run), run)
     made.log(Measurement({"loss": 2, "accuracy": [0.1, 0.2]}, 0, 0.0, 0.0))
     made.log(Measurement({"loss": float("nan"), "norm": 1.5}, 10, 0.5, 3.0))
     made.finish("diverged", {"gradients": 10}, data, "because")
@@ -340,7 +340,7 @@ def test_tracking_that_breaks_does_not_stop_a_run(
 def test_stop_is_a_flag_first_and_an_interrupt_second() -> None:
     """The first signal requests a checkpoint, the second interrupts at once; the old signal handlers are restored."""
     before = signal.getsignal(signal.SIGINT), signal.getsignal(signal.SIGTERM)
-    with tracking.Stop() as stop:
+    with recorder.Stop() as stop:
         assert stop.requested is None
         signal.raise_signal(signal.SIGTERM)
         assert stop.requested == signal.SIGTERM
@@ -349,10 +349,10 @@ def test_stop_is_a_flag_first_and_an_interrupt_second() -> None:
     assert (signal.getsignal(signal.SIGINT), signal.getsignal(signal.SIGTERM)) == before
 
 
-@pytest.mark.skipif(not os.access(tracking.PEAK, os.W_OK), reason="resident peaks can be forgotten on Linux only")
+@pytest.mark.skipif(not os.access(recorder.PEAK, os.W_OK), reason="resident peaks can be forgotten on Linux only")
 def test_a_run_has_a_peak_of_its_own() -> None:
     """The peak memory of a run does not include what the process used before it."""
     assert any(bytearray(b"1" * 2**28))  # half a gigabyte, for a moment
-    before = tracking.peak_memory_mb("cpu")
-    tracking.forget_peak_memory("cpu")
-    assert tracking.peak_memory_mb("cpu") < before - 200
+    before = recorder.peak_memory_mb("cpu")
+    recorder.forget_peak_memory("cpu")
+    assert recorder.peak_memory_mb("cpu") < before - 200

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact import train
 from unlocked.papers.run import Run
 from unlocked.store import record
+from unlocked.training import runner
 
 WANDB = "5ec7e7" * 6 + "abcd"
 GIVEN = "a secret that the user has given to all nodes"
@@ -51,7 +51,7 @@ def test_no_file_has_a_secret(
     monkeypatch.setenv("UNLOCKED_KEY", GIVEN)
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     run = tiny_run({"engine": "processes", "graph": "path", "runtime.wandb": mode}, workers=2)
-    assert train.train([run], results) == [run.id]
+    assert runner.train([run], results) == [run.id]
     (tmp_path / "printed").write_text("".join(capfd.readouterr()))
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
     assert list(record.folder_of(results, run).glob("wandb/offline-run-*/*.wandb"))

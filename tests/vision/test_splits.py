@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from PIL import Image
 from torch import Tensor
 
-from unlocked.artifact.train import data_key, load_data
+from unlocked.training.runner import data_key, load_data
 from unlocked.vision import data
 from unlocked.vision.data.splits import Split, StreamedSplit, _random_box
 

@@ -2,6 +2,7 @@
 
 # Modules that have moved.
 MODULES: dict[str, str] = {
+    "artifact.allocator": "training.allocator",
     "artifact.build": "report.build",
     "artifact.captions": "planning.captions",
     "artifact.config": "planning.config",
@@ -10,6 +11,7 @@ MODULES: dict[str, str] = {
     "artifact.formats": "planning.migrations",
     "artifact.gpus": "planning.gpus",
     "artifact.lists": "_compat.run_lists",
+    "artifact.loop": "training.loop",
     "artifact.mirror": "tracking.logger",
     "artifact.pilot": "planning.lr_sweep",
     "artifact.plan": "planning.plan",
@@ -19,6 +21,8 @@ MODULES: dict[str, str] = {
     "artifact.shipped": "store.archive",
     "artifact.spreadsheets": "_utils.csv_reader",
     "artifact.stale": "fingerprint.diff",
+    "artifact.tracking": "training.recorder",
+    "artifact.train": "training.runner",
     "atomic": "_utils.atomic",
     "bench": "_compat.bench",
     "cache": "_utils.cache",

@@ -26,9 +26,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from unlocked import fingerprint
-from unlocked.artifact import allocator
 from unlocked.artifact.ask import ADDRESS, YOURSELF
 from unlocked.planning.plan import WHOLE, Plan
+from unlocked.training import allocator
 
 MESSAGE = 2**18  # largest message in bytes
 Act = Callable[[list[str]], int]  # runs a command, given its arguments, and returns its exit code
@@ -98,7 +98,7 @@ def serve(number: int, act: Act) -> int:
     except (EOFError, pickle.UnpicklingError):  # the workflow has ended
         return 0
     allocator.keep_freed_memory()  # for the forks, which inherit it
-    importlib.import_module("unlocked.artifact.train")  # imports torch while Snakemake is still planning
+    importlib.import_module("unlocked.training.runner")  # imports torch while Snakemake is still planning
     (learned, teach), forks = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM), set[int]()
     with socket.socket(fileno=number) as listener:
         while sys.stdin not in (ready := select.select([listener, learned, sys.stdin], [], [], 1.0)[0]):
@@ -141,13 +141,13 @@ def fork(listener: socket.socket, act: Act, teach: socket.socket) -> set[int]:
 
 def prepare(words: list[str]) -> None:
     """Load what a command needs before forking, so that later forks have it, too."""
-    from unlocked.artifact import train
     from unlocked.report import build
+    from unlocked.training import runner
 
     if words[0] == "item":
         build.share()
     if words[0] == "train":
-        train.share(WHOLE[0].runs[words[words.index("--runs") + 1]])
+        runner.share(WHOLE[0].runs[words[words.index("--runs") + 1]])
 
 
 def answer(line: socket.socket, outputs: Sequence[int], act: Callable[[], int], teach: socket.socket) -> None:

@@ -15,12 +15,12 @@ import psutil
 import pytest
 from driving import Short, Started, advance_to, drive, finals, pid_of
 
-from unlocked.artifact import loop
-from unlocked.artifact.tracking import Recorder
 from unlocked.errors import MachineError, SettingError
 from unlocked.papers.acid.processes.state import State, Tally
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.store import record
+from unlocked.training import loop
+from unlocked.training.recorder import Recorder
 
 pytestmark = pytest.mark.faults
 

@@ -15,10 +15,10 @@ import torch
 from driving import Short, Started, check_accounts, drive
 
 from unlocked import launcher
-from unlocked.artifact import train
 from unlocked.errors import SettingError
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.store import record
+from unlocked.training import runner
 
 
 def test_place_is_read_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,7 +50,7 @@ def test_processes_must_be_as_many_as_workers(
     with pytest.raises(SettingError, match="3 processes were started"):
         ProcessTraining(run, data_of(run))
     with pytest.raises(SettingError, match="computes in one process"):
-        train.train([tiny_run()], results)
+        runner.train([tiny_run()], results)
 
 
 @pytest.mark.long

@@ -15,12 +15,12 @@ import torch
 
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.artifact.tracking import Recorder
 from unlocked.errors import Interrupted, named
 from unlocked.fingerprint import history
 from unlocked.papers.base import Training
 from unlocked.planning import migrations
 from unlocked.store import integrity, record
+from unlocked.training.recorder import Recorder
 
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset

@@ -22,8 +22,6 @@ import torch
 from unlocked import launcher
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.artifact import allocator, loop
-from unlocked.artifact.tracking import Recorder, Stop
 from unlocked.errors import Interrupted, SettingError, storage_error
 from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
@@ -33,6 +31,8 @@ from unlocked.store import integrity, record
 from unlocked.store.integrity import locked
 from unlocked.store.record import folder_of
 from unlocked.tracking.logger import mode_of, share_wandb
+from unlocked.training import allocator, loop
+from unlocked.training.recorder import Recorder, Stop
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 

@@ -14,11 +14,11 @@ import pandas as pd
 import pytest
 
 from comparison import assert_same_record, of_other_code
-from unlocked.artifact import train
 from unlocked.errors import DataError, SettingError
 from unlocked.papers.run import Run
 from unlocked.store import record
 from unlocked.store.record import Record
+from unlocked.training import runner
 
 MakeRun = Callable[..., Run]
 
@@ -29,11 +29,11 @@ def test_a_record_is_not_trained_again(tiny_run: MakeRun, results: Path) -> None
     If the record was made by other code, the run is trained again, except with `reuse=same_config`.
     """
     run = tiny_run()
-    assert train.train([run], results) == [run.id]
-    assert train.train([run, run, tiny_run({"runtime.execution": "loop"})], results) == []
+    assert runner.train([run], results) == [run.id]
+    assert runner.train([run, run, tiny_run({"runtime.execution": "loop"})], results) == []
     of_other_code(record.folder_of(results, run))
-    assert train.train([tiny_run({"runtime.reuse": "same_config"})], results) == []
-    assert train.train([run], results) == [run.id]
+    assert runner.train([tiny_run({"runtime.reuse": "same_config"})], results) == []
+    assert runner.train([run], results) == [run.id]
 
 
 def harm_config(folder: Path) -> None:
@@ -93,7 +93,7 @@ def test_data_are_loaded_once_and_before_any_training(
     Runs with the same data set are trained one after the other. A study without data loads none.
     """
     happened: list[Any] = []
-    load, train_one = train.load_data, train.train_one
+    load, train_one = runner.load_data, runner.train_one
 
     def loading(key: Any) -> Any:
         happened.append(dict(key).get("test_limit"))
@@ -103,12 +103,12 @@ def test_data_are_loaded_once_and_before_any_training(
         happened.append(run.id)
         return train_one(run, *others)
 
-    monkeypatch.setattr(train, "load_data", loading)
-    monkeypatch.setattr(train, "train_one", training)
+    monkeypatch.setattr(runner, "load_data", loading)
+    monkeypatch.setattr(runner, "train_one", training)
     small = {"data.test_limit": 50}
     runs = [tiny_run(), tiny_run(small), tiny_run(seed=1), tiny_run(small, seed=1), tiny_run(study="averaging")]
     done = [runs[k].id for k in (0, 2, 1, 3, 4)]
-    assert train.train(runs, results) == done
+    assert runner.train(runs, results) == done
     assert happened == [None, 50, 100, *done[:2], 50, *done[2:4], None, done[4]]
 
 
@@ -120,7 +120,7 @@ def test_a_device_that_is_not_there(
     monkeypatch.setattr("torch.cuda.is_available", lambda: count > 0)
     monkeypatch.setattr("torch.cuda.device_count", lambda: count)
     with pytest.raises(SettingError, match=f"runtime.device = '{device}': this machine has {count} usable GPU"):
-        train.train([tiny_run(), tiny_run({"runtime.device": device}, seed=1)], results)
+        runner.train([tiny_run(), tiny_run({"runtime.device": device}, seed=1)], results)
     assert not results.exists()
 
 
@@ -128,9 +128,9 @@ def test_a_run_in_one_process_is_refused_under_torchrun(
     tiny_run: MakeRun, results: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without the error, every process that torchrun starts would train the run."""
-    monkeypatch.setattr(train.launcher, "place", lambda: SimpleNamespace(rank=0, size=2))
+    monkeypatch.setattr(runner.launcher, "place", lambda: SimpleNamespace(rank=0, size=2))
     with pytest.raises(SettingError, match="computes in one process"):
-        train.train([tiny_run()], results)
+        runner.train([tiny_run()], results)
     assert not results.exists()
 
 
@@ -162,7 +162,7 @@ def test_an_ended_training_is_continued(
     assert [p.name for p in folder.parent.iterdir() if p.name != "locks"] == [record.partial(folder).name]
     assert record.load_all(results).empty
     for place in (results, tmp_path / "whole"):
-        assert train.train([run], place) == [run.id]
+        assert runner.train([run], place) == [run.id]
     continued = record.load(folder)
     assert continued.summary["provenance"]["resumed"] == 1
     assert_same_record(continued, record.load(record.folder_of(tmp_path / "whole", run)))

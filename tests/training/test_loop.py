@@ -12,14 +12,14 @@ import pytest
 import torch
 
 from comparison import StopAfter, assert_same_record
-from unlocked.artifact import loop
-from unlocked.artifact.tracking import Recorder
 from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.seeding import generator
 from unlocked.store import record
 from unlocked.store.record import Record
+from unlocked.training import loop
+from unlocked.training.recorder import Recorder
 
 
 class Walk:

@@ -1,0 +1,1 @@
+"""Executes runs: the loop that all papers share, its checkpoints, and the recording of measurements."""
