@@ -151,7 +151,7 @@ def command(arguments):
         # the order defined in tests/conftest.py.
         return ["pytest", "-n", "logical", "--dist", "loadfile", "--no-loadscope-reorder", *arguments[1:]]
     from unlocked import cli
-    from unlocked.artifact import targets
+    from unlocked.workflow import targets
 
     if targets.is_command(arguments, {action.__name__: options for action, options in cli.COMMANDS.items()}):
         return ["unlocked", *arguments]

@@ -11,12 +11,12 @@ import pytest
 
 from unlocked import cli
 from unlocked._utils.units import human_time
-from unlocked.artifact import settings_docs
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.settings import names
 from unlocked.store import record
+from unlocked.workflow import settings_docs
 
 FEW = ["--set", "seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=1"]
 

@@ -15,7 +15,6 @@ from types import ModuleType
 import pytest
 
 from unlocked import cli
-from unlocked.artifact import workflow
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.report import docs
@@ -80,7 +79,7 @@ def check_workflow(words: list[str], plan: Plan) -> None:
         if word == "--config":
             pairs = (pair.split("=", 1) for pair in words)
             values = {key: int(value) if value.isdigit() else value for key, value in pairs}  # as Snakemake reads them
-            workflow.Setup.read_or_exit({key: value for key, value in values.items() if key != "key"})
+            rules.Setup.read_or_exit({key: value for key, value in values.items() if key != "key"})
             return
         if word in options:
             words = words[1:]

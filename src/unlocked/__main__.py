@@ -5,7 +5,7 @@ Jobs of a workflow send their command to the workflow's preloaded process; all o
 
 import sys
 
-from unlocked.artifact.ask import ask
+from unlocked.workflow.fork_client import ask
 
 if (code := ask(sys.argv[1:])) is None:
     from unlocked.cli import main

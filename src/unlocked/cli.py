@@ -190,7 +190,7 @@ def train(arguments: argparse.Namespace) -> None:
 
 def reproduce(arguments: argparse.Namespace) -> None:
     """Build tables and figures, e.g. acid_figure_1, training what they need. `reproduce --help` lists them."""
-    from unlocked.artifact import targets
+    from unlocked.workflow import targets
 
     targets.build(arguments.words, paths.ROOT)
 
@@ -198,9 +198,9 @@ def reproduce(arguments: argparse.Namespace) -> None:
 def item(arguments: argparse.Namespace) -> int:
     """Create figures and tables from run records."""
     if arguments.serve is not None:
-        from unlocked.artifact import warm
+        from unlocked.workflow import fork_server
 
-        return warm.serve(arguments.serve, main)
+        return fork_server.serve(arguments.serve, main)
     plan = read_plan(arguments, arguments.names)
     return max(outcome(partial(draw_one, plan, name), arguments) for name in arguments.names)
 
@@ -312,7 +312,7 @@ def costs(arguments: argparse.Namespace) -> None:
 
 def doctor(arguments: argparse.Namespace) -> None:
     """Show what this machine can run, what is missing, and how long each scale would take here."""
-    from unlocked.artifact import doctor
+    from unlocked.workflow import doctor
 
     found = doctor.examined(arguments.root, arguments.results)
     print(json.dumps(found, indent=1) if arguments.json else doctor.as_text(found))
@@ -331,8 +331,8 @@ def docs(arguments: argparse.Namespace) -> None:
 
 def settings(arguments: argparse.Namespace) -> None:
     """List all settings."""
-    from unlocked.artifact import settings_docs
     from unlocked.items.output import write_text
+    from unlocked.workflow import settings_docs
 
     page = settings_docs.page()
     print(write_text(paths.own(settings_docs.PAGE), page) if arguments.write else page)

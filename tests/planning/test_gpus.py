@@ -9,11 +9,11 @@ import torch
 from comparison import StopAfter, train_here
 from papers.forward_gradient.runs import tiny
 from pretended_gpus import pretended_gpus
-from unlocked.artifact import doctor
 from unlocked.errors import Interrupted, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning import gpus
 from unlocked.training import loop, runner
+from unlocked.workflow import doctor
 
 SECOND = {"runtime.device": "cuda:1"}
 FEW = {"data.train_limit": 32, "data.test_limit": 16, "evaluation.points": 2, "evaluation.recalibration_batches": 1}

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact import workflow
 from unlocked.errors import DataError
 from unlocked.items import latex
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import Plan
+from unlocked.workflow import rules
 
 GOOD = 'table_4,AR-SGD,n = 4,94.50,0.1,"a paper, Table 4",2024-05-01'
 Write = Callable[..., None]
@@ -56,7 +56,7 @@ def test_a_value_that_cannot_stand_is_refused(write: Write, line: str, words: li
     assert "\n" not in str(caught.value)
     assert all(word in str(caught.value) for word in ["acid.csv, line 3", *words])
     with pytest.raises(SystemExit, match=r"^unlocked: .*acid.csv, line 3"):
-        workflow.Setup.read_or_exit({})
+        rules.Setup.read_or_exit({})
 
 
 def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> None:
@@ -130,7 +130,7 @@ def test_editing_a_value_redraws_its_table_alone(write: Write) -> None:
     plan = Plan("quick", only=["acid_table_4", "acid_table_5", "acid_figure_3"])
 
     def codes() -> dict[str, str]:
-        return {name: workflow.item_code(item) for name, item in plan.items.items()}
+        return {name: rules.item_code(item) for name, item in plan.items.items()}
 
     write()
     before = codes()

@@ -11,13 +11,13 @@ import pandas as pd
 import pytest
 
 from fakes import fake_sources
-from unlocked.artifact import workflow
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
 from unlocked.report import build as builds
 from unlocked.report import redraw, runs_table
 from unlocked.report.sources import FIGURES
 from unlocked.store.archive import pack, read
+from unlocked.workflow import rules
 
 WITHOUT_HISTORIES = (  # figures: curves, whose older files lack the number of diverged runs, and a grid; tables
     "acid_disagreement",
@@ -104,9 +104,7 @@ def test_of_a_scale_that_is_not_complete_what_was_shipped() -> None:
     Otherwise it trains the runs of every item.
     """
     settings = {"scale": "photographs", "reuse": "shipped"}
-    some, every = (
-        workflow.files_of_items(workflow.Setup.read_or_exit(own)) for own in (settings, {"scale": "photographs"})
-    )
+    some, every = (rules.files_of_items(rules.Setup.read_or_exit(own)) for own in (settings, {"scale": "photographs"}))
     assert "paper_figures/photographs/claims/effects.pdf" in some
     assert all((FIGURES.parent / path).is_file() for path in some)
     assert {*some} < {*every}

@@ -15,8 +15,8 @@ import pytest
 
 import flow
 from comparison import assert_same_items, assert_same_records
-from unlocked.artifact.workflow import Setup, resources_of
 from unlocked.store import record
+from unlocked.workflow.rules import Setup, resources_of
 
 pytestmark = [pytest.mark.slurm, pytest.mark.slow]
 

@@ -1,6 +1,6 @@
 """Training: one job per run, which writes the run's record."""
 
-from unlocked.artifact.executors import Executor, share_gpu_model
+from unlocked.workflow.executors import Executor, share_gpu_model
 
 RECORD = str(setup.results / plan.scale.name / "{paper}" / "{run}" / "summary.json")
 executor = Executor(plan, workflow)
@@ -42,7 +42,7 @@ rule train:
         options=lambda w, output: call.options_of(w.run),
     shell:
         "{params.launcher} python -m unlocked train --runs {wildcards.run} {params.options} > {log:q} 2>&1 || "
-        "python -m unlocked.artifact.ended $? {wildcards.run} >> {log:q} 2>&1"
+        "python -m unlocked.workflow.kill_notice $? {wildcards.run} >> {log:q} 2>&1"
 
 
 use rule train as train_processes with:

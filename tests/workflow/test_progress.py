@@ -10,10 +10,10 @@ import pytest
 from test_calls import workflow
 
 from unlocked._utils.units import human_time
-from unlocked.artifact import progress, terminal, warm
-from unlocked.artifact.calls import AGAIN, Call
-from unlocked.artifact.progress import Brief, Progress, Speed, what_to_open
 from unlocked.planning.plan import Plan
+from unlocked.workflow import fork_server, progress, terminal
+from unlocked.workflow.progress import Brief, Progress, Speed, what_to_open
+from unlocked.workflow.scheduling import AGAIN, Call
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +31,7 @@ def clock(monkeypatch):
 @pytest.fixture
 def shown(plan, results, monkeypatch, clock) -> Progress:  # noqa: ARG001 - starts at the clock's 0
     """The progress of a call that trains three runs and makes three figures or tables."""
-    monkeypatch.setattr(warm, "listen", lambda _: None)
+    monkeypatch.setattr(fork_server, "listen", lambda _: None)
     monkeypatch.setenv(AGAIN, "")
     return Progress(Call(plan, results, "", workflow(plan, plan.item("acid_doubled_rate").runs)))
 

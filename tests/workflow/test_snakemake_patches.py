@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from snakemake.scheduling.job_scheduler import JobScheduler
 
 import flow
-from unlocked.artifact import scheduler
+from unlocked.workflow import snakemake_patches
 
 SNAKEFILE = """
 from unlocked.artifact import scheduler
@@ -33,7 +33,7 @@ def test_passes_share_a_timer(monkeypatch):
     monkeypatch.setattr(threading, "Timer", make_timer)
     own = JobScheduler.__new__(JobScheduler)
     own._open_jobs = threading.Semaphore(0)
-    scheduler.allow_one_timer(own)
+    snakemake_patches.allow_one_timer(own)
     for _ in range(100):
         own._schedule_reevalutation(1)
     assert len(timers) == 1
@@ -47,7 +47,7 @@ def test_a_signal_during_a_pass_does_not_hang():
     own = JobScheduler.__new__(JobScheduler)
     own._open_jobs = threading.Semaphore(0)
     own._lock = threading.Lock()
-    scheduler.allow_signals(own)
+    snakemake_patches.allow_signals(own)
     with own._lock:
         own.exit_gracefully()
     assert own._user_kill == "graceful"

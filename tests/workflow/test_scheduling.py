@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from unlocked.artifact import warm
-from unlocked.artifact.calls import AGAIN, Call
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
 from unlocked.store import integrity
 from unlocked.store.integrity import folder_of
+from unlocked.workflow import fork_server
+from unlocked.workflow.scheduling import AGAIN, Call
 
 MakeCall = Callable[..., Call]
 
@@ -61,7 +61,7 @@ def workflow(plan: Plan, runs: tuple[str, ...] = (), prefix: str = "", **more: A
 @pytest.fixture
 def call(plan: Plan, results: Path, monkeypatch: pytest.MonkeyPatch) -> MakeCall:
     """Return a function that makes a `Call` for the given runs, without starting the preloaded process."""
-    monkeypatch.setattr(warm, "listen", lambda _: None)
+    monkeypatch.setattr(fork_server, "listen", lambda _: None)
     monkeypatch.setenv(AGAIN, "")
     return lambda *runs, **more: Call(plan, results, "--scale quick", workflow(plan, runs, **more))
 

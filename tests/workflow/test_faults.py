@@ -21,12 +21,12 @@ import pytest
 from comparison import assert_same_records
 from flow import LITTLE, environment, finish, workflow
 from unlocked import cli
-from unlocked.artifact.workflow import Setup
 from unlocked.errors import StorageError, storage_error
 from unlocked.papers.run import Run
 from unlocked.store import record
 from unlocked.tracking import logger
 from unlocked.training import runner
+from unlocked.workflow.rules import Setup
 
 pytestmark = pytest.mark.faults
 

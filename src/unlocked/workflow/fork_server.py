@@ -2,7 +2,7 @@
 
 A new process takes as long to start as many runs take to train, or figures to draw. So the workflow opens a socket, and
 the first job that connects (or `wake`) starts a process that loads torch, the plan and the data sets. Each job sends it
-a command, passes on its output streams, and waits for the exit code (`artifact.ask`). The process ends with the
+a command, passes on its output streams, and waits for the exit code (`workflow.fork_client`). The process ends with the
 workflow. If it cannot be reached, or the fork is killed, the job runs its command itself, as it does outside a
 workflow.
 """
@@ -26,9 +26,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from unlocked import fingerprint
-from unlocked.artifact.ask import ADDRESS, YOURSELF
 from unlocked.planning.plan import WHOLE, Plan
 from unlocked.training import allocator
+from unlocked.workflow.fork_client import ADDRESS, YOURSELF
 
 MESSAGE = 2**18  # largest message in bytes
 Act = Callable[[list[str]], int]  # runs a command, given its arguments, and returns its exit code

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from unlocked import cli
-from unlocked.artifact import targets
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import CLAIMS, Plan
+from unlocked.workflow import targets
 
 OPTIONS = {action.__name__: options for action, options in cli.COMMANDS.items()}
 

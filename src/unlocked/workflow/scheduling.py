@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
-from unlocked.artifact import warm
 from unlocked.errors import choose
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Item, Plan
 from unlocked.store import integrity
+from unlocked.workflow import fork_server
 
 AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
 EVERY = "*"  # value of that variable for all runs
@@ -48,7 +48,10 @@ class Call:
         on_cpu = plan.runtime.get("device", "cpu") == "cpu"
         self.forks = on_cpu and plan.runtime.get("threads", 1) == 1  # whether jobs are forks of the preloaded process
         self.holds = functools.cache(lambda name: integrity.holds(self.folder(name), plan.runs[name]))
-        self.listen, self.start_early = functools.cache(lambda: warm.listen(plan)), functools.cache(self._start_early)
+        self.listen, self.start_early = (
+            functools.cache(lambda: fork_server.listen(plan)),
+            functools.cache(self._start_early),
+        )
         self.forced = functools.cache(self._forced)
         if not workflow.is_main_process:  # in a cluster job, whose runs share one preloaded process
             self.listen()
@@ -116,7 +119,7 @@ class Call:
         acts = workflow.executor_plugin is not None and not workflow.dryrun and not workflow.touch
         if acts and workflow.local_exec and self.forks:
             self.listen()
-            warm.wake()
+            fork_server.wake()
 
     def begin(self) -> dict[str, Run]:
         """Return the runs that will be trained; called before the first job."""

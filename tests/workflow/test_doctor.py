@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from unlocked import cli
-from unlocked.artifact import doctor
 from unlocked.papers import PAPERS
 from unlocked.planning import plan
+from unlocked.workflow import doctor
 
 
 def test_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

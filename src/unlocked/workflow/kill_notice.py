@@ -1,7 +1,7 @@
 """Reports that a training was killed by a signal that it could not handle, such as SIGKILL.
 
 Called by the shell of the training job:
-`python -m unlocked train --runs RUN ... || python -m unlocked.artifact.ended $? RUN`
+`python -m unlocked train --runs RUN ... || python -m unlocked.workflow.kill_notice $? RUN`
 """
 
 from __future__ import annotations

@@ -8,18 +8,18 @@ import sys
 
 import pytest
 
-from unlocked.artifact import ended
+from unlocked.workflow import kill_notice
 
 
 @pytest.mark.parametrize("status", [0, 1, 2, 128, 128 + signal.SIGTERM, 128 + signal.SIGINT, 255])
 def test_other_ends_speak_for_themselves(status: int) -> None:
-    assert ended.last_words(status, "a-run") is None
+    assert kill_notice.last_words(status, "a-run") is None
 
 
 @pytest.mark.parametrize(("number", "memory"), [(signal.SIGKILL, True), (signal.SIGSEGV, False)])
 def test_a_killed_job_ends_with_one_line(number: signal.Signals, memory: bool) -> None:
     """The program prints one line and exits with the job's own status, so that Snakemake sees the job fail."""
-    line = [sys.executable, "-m", "unlocked.artifact.ended", str(128 + number), "a-run"]
+    line = [sys.executable, "-m", "unlocked.workflow.kill_notice", str(128 + number), "a-run"]
     done = subprocess.run(line, capture_output=True, text=True, timeout=120)
     assert done.returncode == 128 + number
     (told,) = done.stderr.splitlines()

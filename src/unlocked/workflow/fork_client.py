@@ -1,4 +1,4 @@
-"""Lets a workflow job run its command in the workflow's preloaded process (`artifact.warm`), to start faster.
+"""Lets a workflow job run its command in the workflow's preloaded process (`workflow.fork_server`), to start faster.
 
 Every job imports this module first, so it must not import much itself.
 """

@@ -19,11 +19,11 @@ import yaml
 
 import flow
 from unlocked import cli
-from unlocked.artifact import workflow
 from unlocked.papers import PAPERS
 from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS
 from unlocked.store import record
+from unlocked.workflow import rules
 
 TINY = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
 TINY_CLAIMS = TINY + (
@@ -282,7 +282,7 @@ def test_bad_settings_are_one_line(snakemake: Snakemake) -> None:
 def test_settings_that_cannot_work_are_refused(values: dict[str, object], words: list[str]) -> None:
     """The one-line error has the setting, its value and what is allowed."""
     with pytest.raises(SystemExit) as caught:
-        workflow.Setup.read_or_exit(values)
+        rules.Setup.read_or_exit(values)
     assert "\n" not in str(caught.value)
     assert all(word in str(caught.value) for word in words), str(caught.value)
 
@@ -293,7 +293,7 @@ def test_options_round_trip() -> None:
     Snakemake passes `true` on as text, which is converted.
     """
     values = {"set": "seeds=[3] acid.workers=[4,8]", "threads": 2, "channels_last": "true", "wandb_upload": "true"}
-    setup = workflow.Setup.read_or_exit(values)
+    setup = rules.Setup.read_or_exit(values)
     assert setup.wandb_upload is True
     again = cli.read_plan(cli.parser().parse_args(["train", *shlex.split(setup.options())]))
     assert "--runtime" not in setup.options(runtime=False)
@@ -303,18 +303,18 @@ def test_options_round_trip() -> None:
 
 
 def test_every_item_has_its_files() -> None:
-    setup = workflow.Setup.read_or_exit({"set": "seeds=[0]", "device": "cpu"})
-    files = workflow.files_of_items(setup)
+    setup = rules.Setup.read_or_exit({"set": "seeds=[0]", "device": "cpu"})
+    files = rules.files_of_items(setup)
     assert len(files) == len(set(files)) == sum(len(item.suffixes) for item in setup.plan.items.values())
     for group in (*PAPERS, CLAIMS):
-        assert workflow.files_of_items(setup, group) == [f for f in files if f"/{group}/" in f]
+        assert rules.files_of_items(setup, group) == [f for f in files if f"/{group}/" in f]
 
 
 def test_runs_of_processes() -> None:
     """The pattern for runs with one process per worker matches exactly these runs."""
-    setup = workflow.Setup.read_or_exit({"set": "seeds=[0]"})
-    pattern = workflow.runs_of_processes(setup)
-    tasks = {name: workflow.resources_of(run).tasks for name, run in setup.plan.runs.items()}
+    setup = rules.Setup.read_or_exit({"set": "seeds=[0]"})
+    pattern = rules.runs_of_processes(setup)
+    tasks = {name: rules.resources_of(run).tasks for name, run in setup.plan.runs.items()}
     assert (
         {name for name in tasks if re.fullmatch(pattern, name)} == {name for name in tasks if tasks[name] > 1} != set()
     )

@@ -6,11 +6,11 @@ import dataclasses
 import json
 from collections.abc import Iterable
 
-from unlocked.artifact.workflow import WorkflowSettings
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning.config import ROOT, ScaleHead, first_line
 from unlocked.settings import Spec, names, specs
+from unlocked.workflow.rules import WorkflowSettings
 
 PAGE = ROOT / "docs" / "settings.md"
 TYPES = {int: "integer", float: "number", bool: "boolean", str: "string", dict: "object"}

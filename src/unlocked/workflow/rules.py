@@ -22,10 +22,6 @@ from typing import Any
 from unlocked import fingerprint
 from unlocked._utils import paths
 from unlocked._utils.console import say as say
-from unlocked.artifact import scheduler, targets, terminal
-from unlocked.artifact.calls import Call
-from unlocked.artifact.progress import Progress as Progress
-from unlocked.artifact.progress import what_to_open as what_to_open
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -34,6 +30,10 @@ from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, of_job
 from unlocked.settings import Settings, build, dotted, setting
 from unlocked.store.integrity import existing_part, refuse_impossible
+from unlocked.workflow import snakemake_patches, targets, terminal
+from unlocked.workflow.progress import Progress as Progress
+from unlocked.workflow.progress import what_to_open as what_to_open
+from unlocked.workflow.scheduling import Call
 
 STARTED = time.time()
 FULL_BYTES = 2**20  # free space below which a disk counts as full
@@ -167,8 +167,8 @@ class Display:
 
 def calm_scheduler(workflow: Any) -> None:
     """Keep Snakemake's scheduler from taking the time of the trainings, see `scheduler`."""
-    scheduler.allow_one_timer(workflow.scheduler)
-    scheduler.allow_signals(workflow.scheduler)
+    snakemake_patches.allow_one_timer(workflow.scheduler)
+    snakemake_patches.allow_signals(workflow.scheduler)
 
 
 def enter_environment(snakemake_python: str) -> None:

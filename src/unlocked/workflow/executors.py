@@ -10,9 +10,9 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from unlocked.artifact.workflow import group_of
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
+from unlocked.workflow.rules import group_of
 
 LAUNCHER = "UNLOCKED_LAUNCHER"  # environment variable by which jobs learn what starts their processes
 CLUSTER_GPUS = 100_000  # stands for no limit
