@@ -37,8 +37,8 @@ from unlocked.gossip.distributed.wire import Channel, read
 from unlocked.items.measures import settled
 from unlocked.papers import PAPERS
 from unlocked.papers.acid import settings as acid
+from unlocked.papers.acid.items.tables import distributions
 from unlocked.papers.acid.processes.training import ProcessTraining
-from unlocked.papers.acid.tables import distributions
 from unlocked.planning.config import Bases, load_scale
 from unlocked.store import record
 from unlocked.training import runner

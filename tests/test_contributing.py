@@ -56,14 +56,14 @@ def stripes(_root, _download, _verify):
     images = images.astype(np.uint8)
     return (images[:256], labels[:256]), (images[256:], labels[256:]), "made here"
 ''',
-    "src/unlocked/papers/acid/figures.py": '''
+    "src/unlocked/papers/acid/items/figures.py": '''
 
 def wheels(context: Context) -> Figure:
     """Training loss on the wheel."""
     figure, axis = style.new(1, 1)
     return Figure(figure, draw(context.frames, [(axis, "train_loss", "epoch")], ["method", "rate"], at_rate))
 ''',
-    "src/unlocked/papers/forward_gradient/tables.py": '''
+    "src/unlocked/papers/forward_gradient/items/tables.py": '''
 
 def halves(context: Context) -> Table:
     """Accuracy by target and guess."""
@@ -75,7 +75,7 @@ wheels:
   kind: figure
   title: training loss on a wheel
   caption: Gradient times are uniform.
-  build: unlocked.papers.acid.figures.wheels
+  build: unlocked.papers.acid.items.figures.wheels
   needs:
     - grid: &wheel
         { method: [acid, baseline], graph: wheel, workers: 6, rate: 1.0, clock.law: uniform, data.name: stripes,
@@ -86,7 +86,7 @@ halves:
   kind: table
   title: halfway between two targets
   caption: With the sign of the local guess.
-  build: unlocked.papers.forward_gradient.tables.halves
+  build: unlocked.papers.forward_gradient.items.tables.halves
   needs:
     - grid:
         { target: [halfway, global], guess: sign_local, auxiliary: means, data.name: stripes, model.width: 0.0625,

@@ -16,7 +16,7 @@ figure_1:
   caption: >
     Training loss of the workers (mean over their mini-batches) on the ring, for the asynchronous baseline at one and at
     two communications per gradient and for A²CiD² at one. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.acid.paper_figures.figure_1
+  build: unlocked.papers.acid.items.paper_figures.figure_1
   panels: { over_epochs: [train_loss, consensus_distance] }
   needs:
     - grid: &doubled_baseline
@@ -46,7 +46,7 @@ figure_2:
     workers compute without waiting, and pairs on the ring average at the ticks of Poisson clocks, in expectation one
     averaging per gradient and worker. Both panels use the same gradient durations (exponential with mean 1), drawn in
     the same way as for training runs; in this model, the averaging of a pair takes no time.
-  build: unlocked.papers.acid.figures.figure_2
+  build: unlocked.papers.acid.items.figures.figure_2
 figure_3:
   kind: figure
   label: Figure 3
@@ -57,7 +57,7 @@ figure_3:
     n, at one communication per gradient; (b) by communication rate, and with all-reduce (AR-SGD). All runs compute the
     same total number of gradients. Lines show the mean over seeds, bands the range. The published accuracy in (b) is
     from the paper's caption, read from a machine transcript (OCR) of the PDF.
-  build: unlocked.papers.acid.paper_figures.figure_3
+  build: unlocked.papers.acid.items.paper_figures.figure_3
   panels: { over_epochs: [train_loss] }
   needs:
     - grid: { method: baseline, graph: complete, workers: "${scale.acid.workers}", rate: 1.0 }
@@ -71,7 +71,7 @@ figure_4:
   caption: >
     Training loss of the workers for growing numbers of workers n, at one communication per gradient. All runs compute
     the same total number of gradients. Lines show the mean over seeds.
-  build: unlocked.papers.acid.paper_figures.figure_4
+  build: unlocked.papers.acid.items.paper_figures.figure_4
   panels: { over_epochs: [train_loss] }
   needs:
     - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.workers}", rate: 1.0 }
@@ -84,7 +84,7 @@ figure_5:
     (a) Training loss of the workers with A²CiD² for growing numbers of workers n, at one communication per gradient.
     (b) Consensus distance of A²CiD², and of the asynchronous baseline at one and at two communications per gradient.
     Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.acid.paper_figures.figure_5
+  build: unlocked.papers.acid.items.paper_figures.figure_5
   panels: { over_epochs: [train_loss, consensus_distance] }
   needs:
     - grid: *doubled_baseline
@@ -97,7 +97,7 @@ figure_6:
   caption: >
     Graphs of 16 workers at one communication per gradient. χ₁ is the inverse algebraic connectivity, χ₂ half the
     largest effective resistance of an edge. The published values are read from a machine transcript (OCR) of the PDF.
-  build: unlocked.papers.acid.paper_figures.figure_6
+  build: unlocked.papers.acid.items.paper_figures.figure_6
 figure_7:
   kind: figure
   label: Figure 7
@@ -109,7 +109,7 @@ figure_7:
     expected; grey: no edge). The χ² test compares the counts with these rates: p is the probability of a deviation at
     least as large by chance; χ² divided by its degrees of freedom is 1 for independent draws, and smaller if
     pairing is more regular.
-  build: unlocked.papers.acid.figures.figure_7
+  build: unlocked.papers.acid.items.figures.figure_7
 table_1:
   kind: table
   label: Table 1
@@ -118,7 +118,7 @@ table_1:
     The paper's theorems and those that it cites, not derived here: order of the number of steps to accuracy ε, without
     logarithmic factors. n: workers; σ²: gradient noise; ξ²: heterogeneity of the workers' data; L: smoothness; μ: strong
     convexity; χ₁, χ₂: constants of the graph.
-  build: unlocked.papers.acid.paper_tables.table_1
+  build: unlocked.papers.acid.items.paper_tables.table_1
 table_2:
   kind: table
   label: Table 2
@@ -127,7 +127,7 @@ table_2:
     Communications of all n workers per unit of time. Accelerated synchronous methods need |E|/√(1 − θ), A²CiD² needs
     √(χ₁χ₂) Tr(L)/2. E are the graph's edges, W is its gossip matrix (here with Metropolis weights), θ the second largest
     absolute eigenvalue of W, and χ₁ and χ₂ are the constants of L = I − W.
-  build: unlocked.papers.acid.paper_tables.table_2
+  build: unlocked.papers.acid.items.paper_tables.table_2
 table_3:
   kind: table
   label: Table 3
@@ -137,7 +137,7 @@ table_3:
     A100 GPUs. Both are for 300 epochs of CIFAR-10 with ResNet-18, in batches of 128 per worker. Asynchronous workers
     never wait. With all-reduce (AR-SGD), every step waits for the slowest worker, and the all-reduce overlaps with its
     backward pass, as in DistributedDataParallel.
-  build: unlocked.papers.acid.paper_tables.table_3
+  build: unlocked.papers.acid.items.paper_tables.table_3
 table_4:
   kind: table
   label: Table 4
@@ -146,7 +146,7 @@ table_4:
   caption: >
     Accuracy of the average of all workers. One communication per gradient. All runs compute the same total number of
     gradients.
-  build: unlocked.papers.acid.paper_tables.table_4
+  build: unlocked.papers.acid.items.paper_tables.table_4
   panels: { final: [test_accuracy] }
   needs:
     - grid: { method: allreduce, workers: "${scale.acid.workers}" }
@@ -160,7 +160,7 @@ table_5:
   caption: >
     Accuracy of the average of all workers, at one and two communications per gradient (com/∇). Gossip is on the ring
     unless the row names a graph. All runs compute the same total number of gradients.
-  build: unlocked.papers.acid.paper_tables.table_5
+  build: unlocked.papers.acid.items.paper_tables.table_5
   panels: { final: [test_accuracy] }
   needs:
     - grid: &cluster { <<: *larger_setup, method: allreduce, workers: "${scale.acid.large.workers}" }
@@ -174,7 +174,7 @@ table_6:
   caption: >
     Training time, and gradients of the slowest and of the fastest worker, at one communication per gradient. Our
     minutes are simulated; the paper's are measured on A100 GPUs, and its values have two significant digits.
-  build: unlocked.papers.acid.paper_tables.table_6
+  build: unlocked.papers.acid.items.paper_tables.table_6
   panels: { final: [virtual_seconds] }
   needs:
     - grid: { <<: *cluster, workers: "${scale.acid.large.most_workers}" }
@@ -189,7 +189,7 @@ agreement:
     deviations, crosses cells that diverged, and ρ is Spearman's rank correlation. Last panel: of two cells of one table
     and data set that the paper prints further apart than the sum of their deviations (where it prints none: the median
     one), the share that our means put in the same order. Dashed: chance.
-  build: unlocked.papers.acid.paper_figures.agreement
+  build: unlocked.papers.acid.items.paper_figures.agreement
   panels: { final: [test_accuracy] }
   cells_of: [table_4, table_5]
 doubled_rate:
@@ -199,7 +199,7 @@ doubled_rate:
     Training loss of the workers (mean over their mini-batches) and consensus distance on a ring of
     ${scale.acid.largest} workers, for the asynchronous baseline at one and at two communications per gradient and for
     A²CiD² at one. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.acid.figures.doubled_rate
+  build: unlocked.papers.acid.items.figures.doubled_rate
   panels: { over_epochs: [train_loss, consensus_distance] }
   needs:
     - grid: { method: baseline, graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
@@ -211,7 +211,7 @@ graphs:
     Graphs of 16 workers at one communication per gradient. χ₁ is the inverse algebraic connectivity, χ₂ half the
     largest effective resistance of an edge. To reach consensus, the asynchronous baseline needs a time of order χ₁,
     A²CiD² one of order √(χ₁χ₂).
-  build: unlocked.papers.acid.figures.graphs
+  build: unlocked.papers.acid.items.figures.graphs
 complete_graph:
   kind: figure
   title: the complete graph against all-reduce
@@ -219,7 +219,7 @@ complete_graph:
     Training loss of the workers for the asynchronous baseline on the complete graph (one communication per gradient)
     and for all-reduce (AR-SGD), for growing numbers of workers n. The total number of gradients is the same for every
     n. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.acid.figures.complete_graph
+  build: unlocked.papers.acid.items.figures.complete_graph
   panels: { over_epochs: [train_loss] }
   needs:
     - grid: { method: allreduce, workers: "${scale.acid.workers}" }
@@ -231,7 +231,7 @@ ring_curves:
     (a) Training loss of the workers with and without A²CiD² for growing numbers of workers n, at one communication per
     gradient. (b) Consensus distance for n = ${scale.acid.largest} at one and two communications per gradient. Lines
     show the mean over seeds, bands in (b) the range. Runs that diverged are left out; the legend gives their number.
-  build: unlocked.papers.acid.figures.ring_curves
+  build: unlocked.papers.acid.items.figures.ring_curves
   panels: { over_epochs: [train_loss, consensus_distance] }
   needs:
     - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.workers}", rate: 1.0 }
@@ -244,7 +244,7 @@ larger_setting:
     durations follow a gamma distribution, and messages take time (the table of run statistics in the larger setting has
     the values); all-reduce (AR-SGD) is a ring all-reduce; gossip pairs workers first come, first served. Lines show the
     mean over seeds, bands the range.
-  build: unlocked.papers.acid.figures.larger_setting
+  build: unlocked.papers.acid.items.figures.larger_setting
   panels: { over_epochs: [train_loss, test_accuracy], over_log_time: [train_loss, test_accuracy] }
   needs:
     - grid: *cluster
@@ -255,14 +255,14 @@ time_scales:
   caption: >
     Time scale on which the consensus distance of the workers' expected parameters decays if workers only average, at
     one communication per gradient.
-  build: unlocked.papers.acid.tables.time_scales
+  build: unlocked.papers.acid.items.tables.time_scales
 graph_constants:
   kind: table
   title: constants of the graphs
   caption: >
     χ₁ and χ₂ of each graph at one communication per gradient, the time scale √(χ₁χ₂) of A²CiD², and the exponents with
     which χ₁ and √(χ₁χ₂) grow with the number of workers. Of random graphs, one is drawn for each number of workers.
-  build: unlocked.papers.acid.tables.graph_constants
+  build: unlocked.papers.acid.items.tables.graph_constants
 training_time:
   kind: table
   title: computed and measured training time
@@ -278,7 +278,7 @@ training_time:
     ${scale.acid.engine_epochs} epochs. Every gradient is stretched by a factor of ${scale.acid.engine_stretch} (by
     sleeping), because workers without a core of their own would compete. Measured times depend on the machine and on
     what else ran there.
-  build: unlocked.papers.acid.tables.training_time
+  build: unlocked.papers.acid.items.tables.training_time
   panels: { final: [training_seconds] }
   needs:
     - grid: &machine
@@ -295,7 +295,7 @@ larger_setting_statistics:
   caption: >
     Simulated training time (virtual minutes), gradients of the slowest and of the fastest worker, and number of
     averagings.
-  build: unlocked.papers.acid.tables.larger_setting_statistics
+  build: unlocked.papers.acid.items.tables.larger_setting_statistics
   panels: { final: [virtual_seconds] }
   needs:
     - grid: { <<: *cluster, workers: "${scale.acid.large.most_workers}" }
@@ -307,7 +307,7 @@ networks:
     Test accuracy and loss of the average of all ${scale.acid.largest} workers on the ring, for a multilayer perceptron,
     a convolutional net without and with gradients clipped to norm 1 (clipping as in the released code), and a ResNet-18
     with BatchNorm.
-  build: unlocked.papers.acid.tables.networks_on_the_ring
+  build: unlocked.papers.acid.items.tables.networks_on_the_ring
   panels: { final: [test_accuracy, test_loss] }
   needs:
     - grid: { method: allreduce, workers: "${scale.acid.largest}" }
@@ -323,7 +323,7 @@ conditions:
     Consensus distance on a ring of ${scale.acid.largest} workers, relative to the asynchronous baseline at one
     communication per gradient: of the baseline at two, and of A²CiD² at one (dynamics as the paper defines them, and as
     in the released code). Also the test accuracy of single workers.
-  build: unlocked.papers.acid.tables.conditions
+  build: unlocked.papers.acid.items.tables.conditions
   panels: { over_epochs: [consensus_distance], final: [worker_test_accuracy_mean] }
   needs:
     - grid: &conditions
@@ -340,7 +340,7 @@ length:
     per gradient, images partitioned by label with a Dirichlet(0.3) distribution. Gradient times follow a gamma
     distribution; with a coefficient of variation of 1, it is exponential. Points show the mean over seeds, bars the
     standard deviation; crosses: some of the runs diverged.
-  build: unlocked.papers.acid.comparisons.length
+  build: unlocked.papers.acid.items.comparisons.length
   panels: { final: [test_accuracy, worker_test_accuracy_mean] }
   needs:
     - grid:
@@ -360,7 +360,7 @@ quadratic:
     asynchronous baseline at one communication per gradient with the same seed; below 1 is better. 64 workers on a ring
     minimise quadratic functions in 50 dimensions (curvatures from 0.1 to 1); gradients have noise with a standard
     deviation of 1 per coordinate. Heterogeneous: every worker has an optimum of its own.
-  build: unlocked.papers.acid.tables.quadratic
+  build: unlocked.papers.acid.items.tables.quadratic
   panels: { over_time: [consensus_distance] }
   needs:
     - grid: &noisy
@@ -384,7 +384,7 @@ equivalent_rate:
     and of A²CiD² at rate 1 (dotted). (b) The rate at which the baseline would have the same consensus distance as
     A²CiD² at rate 1, found by interpolation, or by extrapolation beyond the highest rate that was run. The paper claims
     2.
-  build: unlocked.papers.acid.figures.equivalent_rate
+  build: unlocked.papers.acid.items.figures.equivalent_rate
   panels: { over_epochs: [consensus_distance] }
   needs:
     - grid: { method: baseline, graph: ring, workers: "${scale.acid.workers}", rate: "${scale.acid.rates}" }
@@ -399,7 +399,7 @@ pure_gossip:
     vectors; for random graphs, it is computed for the first graph. On dense graphs, the randomness of single averagings
     dominates: one averaging removes half of the squared difference between two workers, so on the complete graph the
     baseline's consensus distance decays at the rate n/(2(n−1)) on average.
-  build: unlocked.papers.acid.figures.pure_gossip
+  build: unlocked.papers.acid.items.figures.pure_gossip
   panels: { over_time: [consensus_distance] }
   needs:
     - grid: &averaging
@@ -417,7 +417,7 @@ exponents:
   caption: >
     χ₁, the time scale of the asynchronous baseline, and √(χ₁χ₂), that of A²CiD², for 8 to 1024 workers at one
     communication per gradient. Slopes are least-squares fits on logarithmic axes, over n = 16, 64, 256 and 1024.
-  build: unlocked.papers.acid.figures.exponents
+  build: unlocked.papers.acid.items.figures.exponents
 stragglers:
   kind: figure
   title: time to reach a training loss when gradient times vary
@@ -427,7 +427,7 @@ stragglers:
     coefficient of variation grows, in (b) one worker is slower by a factor. Gossip on the ring, with workers paired
     first come, first served; communication takes no time. The result depends on the learning rate, which may differ
     between methods. Points show the mean over seeds, bars the standard deviation.
-  build: unlocked.papers.acid.figures.stragglers
+  build: unlocked.papers.acid.items.figures.stragglers
   panels: { over_time: [train_loss] }
   needs:
     - grid: &uneven
@@ -444,7 +444,7 @@ heterogeneous_data:
   caption: >
     Images partitioned by label over ${scale.acid.largest} workers with a Dirichlet(0.3) distribution; one communication
     per gradient.
-  build: unlocked.papers.acid.tables.heterogeneous_data
+  build: unlocked.papers.acid.items.tables.heterogeneous_data
   panels: { final: [test_accuracy, worker_test_accuracy_mean] }
   needs:
     - grid: { method: allreduce, workers: "${scale.acid.largest}", data.partition: dirichlet }
@@ -461,7 +461,7 @@ engines:
     ${scale.acid.engine_stretch} (by sleeping), because workers without a core of their own would compete. Columns with
     percentages show the share of gradients by the number of averagings since their worker's previous gradient.
     Consensus distance: mean over the training. Means over seeds.
-  build: unlocked.papers.acid.tables.engines
+  build: unlocked.papers.acid.items.tables.engines
   panels: { over_epochs: [consensus_distance, train_loss] }
   needs:
     - grid: *gossiping
@@ -482,7 +482,7 @@ learning_rate:
     communication per gradient unless the legend says otherwise. c: factor on χ₁ in the constants of A²CiD² (1 in the
     paper). Points show the mean over seeds, bars the standard deviation; crosses: some of the runs diverged (below the
     axis: all). Accuracies more than 16 percentage points below the best are not shown.
-  build: unlocked.papers.acid.comparisons.learning_rate
+  build: unlocked.papers.acid.items.comparisons.learning_rate
   pilot: [mlp/*, conv/*, conv_clipped/*, batch_norm/*]
   panels: { final: [test_accuracy, worker_test_accuracy_mean] }
   needs:
@@ -504,7 +504,7 @@ learning_rate_conditions:
     otherwise. c: factor on χ₁ in the constants of A²CiD². Points show the mean over seeds, bars the standard deviation;
     crosses: some of the runs diverged (below the axis: all). Accuracies more than 16 percentage points below the best
     are not shown.
-  build: unlocked.papers.acid.comparisons.learning_rate_conditions
+  build: unlocked.papers.acid.items.comparisons.learning_rate_conditions
   pilot: [mlp*]
   panels: { over_epochs: [consensus_distance], final: [test_accuracy] }
   needs:
@@ -527,7 +527,7 @@ batch_norm:
     BatchNorm statistics and is tested with them. The average of all workers is tested with statistics recomputed from
     training batches, because its activations are distributed unlike those of any worker. c: factor on χ₁ in the
     constants of A²CiD².
-  build: unlocked.papers.acid.tables.batch_norm
+  build: unlocked.papers.acid.items.tables.batch_norm
   panels: { final: [test_accuracy, worker_test_accuracy_mean] }
   needs:
     - grid: &deep { method: allreduce, workers: "${scale.acid.strength_workers}" }
@@ -551,7 +551,7 @@ strength:
     workers at its end. Open circles: at a smaller learning rate than the baseline's, which alone reduces distance and
     loss difference. Points show the mean over seeds, bars the standard deviation; crosses: some of the runs diverged.
     Where the average has a higher loss than the workers, a logarithmic axis has no point.
-  build: unlocked.papers.acid.comparisons.strength
+  build: unlocked.papers.acid.items.comparisons.strength
   panels: { over_epochs: [consensus_distance, loss_difference], final: [worker_test_accuracy_mean, test_accuracy] }
   needs:
     - grid: &weaker
@@ -585,7 +585,7 @@ disagreement:
     part. Ring and one communication per gradient unless the legend says otherwise. BatchNorm takes its statistics from
     each batch here. Lines show the mean over seeds, bands the range; between −0.001 and 0.001 the axes of losses are
     linear.
-  build: unlocked.papers.acid.comparisons.disagreement
+  build: unlocked.papers.acid.items.comparisons.disagreement
   panels: { over_epochs: [consensus_distance, loss_difference, disagreement_hessian, disagreement_gauss_newton] }
   needs:
     - grid: &costs
@@ -623,7 +623,7 @@ strength_theory:
     Curves: theory, with stationary second moments from one Lyapunov equation per eigenvalue of the Laplacian and of the
     Hessian. Dots: second half of simulations over ${scale.acid.horizon} gradient times; bars: standard deviation over
     seeds.
-  build: unlocked.papers.acid.theory.strength_theory
+  build: unlocked.papers.acid.items.theory.strength_theory
   panels: { over_time: [consensus_distance, loss_difference] }
   needs:
     - grid: &noise
@@ -662,7 +662,7 @@ stability:
     most of this. (c) The same product in trainings (Dirichlet labels), with the largest eigenvalue of the Hessian at
     the average of the workers, on images from the whole set, and the largest among eight workers, each on images of its
     own.
-  build: unlocked.papers.acid.theory.stability
+  build: unlocked.papers.acid.items.theory.stability
   panels: { over_time: [sharpness, learning_rate] }
   needs:
     - grid:
@@ -683,7 +683,7 @@ released_code:
     gradient is clipped to norm 1; all workers start from the mean of independent initialisations, which shrinks the
     weights; the average is tested with the BatchNorm statistics of worker 0. Consensus distance: mean over the
     training, relative to the first row with the same seed.
-  build: unlocked.papers.acid.tables.released_code
+  build: unlocked.papers.acid.items.tables.released_code
   panels: { over_epochs: [consensus_distance], final: [test_accuracy, worker_test_accuracy_mean] }
   needs:
     - grid: &batch_norm

@@ -8,7 +8,7 @@ table_1:
   caption: >
     For every guess and target: which waiting between blocks it removes, and the products that the update of a block
     takes.
-  build: unlocked.papers.forward_gradient.paper_tables.table_1
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_1
 table_2:
   kind: table
   label: Table 2
@@ -18,7 +18,7 @@ table_2:
     Test accuracy after the last epoch. Guesses come from trained (local) or newly drawn (NTK) auxiliary nets of three
     kinds, or are noise; they perturb the activities or the weights. Each block is one convolution, without skip
     connections.
-  build: unlocked.papers.forward_gradient.paper_tables.global_target
+  build: unlocked.papers.forward_gradient.items.paper_tables.global_target
   panels: { final: [test_accuracy] }
 table_3:
   kind: table
@@ -28,7 +28,7 @@ table_3:
   caption: >
     Test accuracy after the last epoch. Guesses come from trained (local) or newly drawn (NTK) auxiliary nets of three
     kinds; they perturb the activities or the weights. Each block is one residual block.
-  build: unlocked.papers.forward_gradient.paper_tables.global_target
+  build: unlocked.papers.forward_gradient.items.paper_tables.global_target
   panels: { final: [test_accuracy] }
 table_4:
   kind: table
@@ -38,7 +38,7 @@ table_4:
   caption: >
     Test accuracy after the last epoch. Every block follows the loss of its own auxiliary net: exactly (local learning),
     or along a random guess.
-  build: unlocked.papers.forward_gradient.paper_tables.table_4
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_4
   panels: { final: [test_accuracy] }
 table_5:
   kind: table
@@ -47,7 +47,7 @@ table_5:
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
   caption: >
     Test accuracy after the last epoch. The target of a block is the gradient of the next block's local loss.
-  build: unlocked.papers.forward_gradient.paper_tables.table_5
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_5
   panels: { final: [test_accuracy] }
 table_6:
   kind: table
@@ -58,7 +58,7 @@ table_6:
     Test accuracy after the last epoch. Global target and local guesses in the activities: every sample's target is
     projected on the span of the guesses of all samples in the batch. Tables 2 and 3 have the projection on the sample's
     own guess.
-  build: unlocked.papers.forward_gradient.paper_tables.table_6
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_6
   panels: { final: [test_accuracy] }
 table_7:
   kind: table
@@ -68,7 +68,7 @@ table_7:
   caption: >
     Test accuracy after the last epoch. The methods of tables 2 and 3. The data sets, which the paper prints side by
     side, follow each other.
-  build: unlocked.papers.forward_gradient.paper_tables.table_7
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_7
   panels: { final: [test_accuracy] }
 table_8:
   kind: table
@@ -78,7 +78,7 @@ table_8:
   caption: >
     Test accuracy after the last epoch. 16 blocks. The width is a factor on the channels of the net and of its auxiliary
     nets, relative to table 2.
-  build: unlocked.papers.forward_gradient.paper_tables.table_8
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_8
   panels: { final: [test_accuracy] }
 table_9:
   kind: table
@@ -87,7 +87,7 @@ table_9:
   paper_setting: CIFAR-100, Fashion-MNIST and Imagenette, ResNet-18, 100 epochs
   caption: >
     Test accuracy after the last epoch. The methods of table 4.
-  build: unlocked.papers.forward_gradient.paper_tables.table_9
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_9
   panels: { final: [test_accuracy] }
 table_10:
   kind: table
@@ -97,7 +97,7 @@ table_10:
   caption: >
     Test accuracy after the last epoch. 16 blocks. The width is a factor on the channels of the net and of its auxiliary
     nets, relative to table 4.
-  build: unlocked.papers.forward_gradient.paper_tables.table_10
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_10
   panels: { final: [test_accuracy] }
 table_11:
   kind: table
@@ -107,7 +107,7 @@ table_11:
   caption: >
     Test accuracy after the last epoch. Global target; the guess comes from auxiliary nets that keep their initial
     weights.
-  build: unlocked.papers.forward_gradient.paper_tables.table_11
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_11
   panels: { final: [test_accuracy] }
 table_12:
   kind: table
@@ -117,7 +117,7 @@ table_12:
   caption: >
     Test accuracy after the last epoch. The local loss of Nøkland and Eidnes (2019), which mostly compares the
     similarities of samples with those of their labels, gives the guess (global target) or the target.
-  build: unlocked.papers.forward_gradient.paper_tables.table_12
+  build: unlocked.papers.forward_gradient.items.paper_tables.table_12
   panels: { final: [test_accuracy] }
 figure_1:
   kind: figure
@@ -127,7 +127,7 @@ figure_1:
     Schematic of the paper's best use of forward gradients. For block j, the guess G is the gradient of its local loss
     a_j. A Jacobian-vector product through the later blocks gives <T, G>, i.e. how far the gradient T of the global loss
     points along G, without computing T itself. The update is the projection of T onto G.
-  build: unlocked.papers.forward_gradient.schematic.figure_1
+  build: unlocked.papers.forward_gradient.items.schematic.figure_1
 figure_2:
   kind: figure
   label: Figure 2
@@ -138,7 +138,7 @@ figure_2:
     the global target have no auxiliary nets; theirs are probes, which learn beside the net and send no gradient into
     it. The target is the global one unless the legend says otherwise. Lines show the mean over seeds, bands the range.
     Auxiliary nets and probes have the paper's size at every scale.
-  build: unlocked.papers.forward_gradient.paper_figures.losses_by_block
+  build: unlocked.papers.forward_gradient.items.paper_figures.losses_by_block
   panels: { over_epochs: [block_test_loss/0, probe_test_loss/0] }
   experiments:
     - &probed_8 { model.name: resnet18_8, model.auxiliary_width: 1, target: global, guess: global, probes: cnn }
@@ -154,7 +154,7 @@ figure_3:
   caption: >
     Global target; local and NTK guesses come from cnn auxiliary nets. The training loss is the mean since the previous
     evaluation. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.forward_gradient.paper_figures.losses_over_epochs
+  build: unlocked.papers.forward_gradient.items.paper_figures.losses_over_epochs
   panels: { over_epochs: [train_loss, test_loss] }
   experiments:
     - { model.name: resnet18_8, target: global, guess: global }
@@ -170,7 +170,7 @@ figure_4:
     Bottom: cosine between the local guess and the global target on fixed batches, mean over samples. Lines show the
     mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
-  build: unlocked.papers.forward_gradient.paper_figures.local_guesses
+  build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
   experiments:
     - { model.name: resnet18_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
@@ -184,7 +184,7 @@ figure_5:
     Bottom: cosine between the local guess and the global target on fixed batches, mean over the block's parameter
     tensors. Lines show the mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
-  build: unlocked.papers.forward_gradient.paper_figures.local_guesses
+  build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
   experiments:
     - { model.name: resnet18_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: weight, measure.tensors: true }
@@ -196,7 +196,7 @@ figure_6:
   caption: >
     Global target; local and NTK guesses come from cnn auxiliary nets. The training loss is the mean since the previous
     evaluation. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.forward_gradient.paper_figures.losses_over_epochs
+  build: unlocked.papers.forward_gradient.items.paper_figures.losses_over_epochs
   panels: { over_epochs: [train_loss, test_loss] }
   experiments:
     - { model.name: resnet18_16, target: global, guess: global }
@@ -212,7 +212,7 @@ figure_7:
     the global target have no auxiliary nets; theirs are probes, which learn beside the net and send no gradient into
     it. The target is the global one unless the legend says otherwise. Lines show the mean over seeds, bands the range.
     Auxiliary nets and probes have the paper's size at every scale.
-  build: unlocked.papers.forward_gradient.paper_figures.losses_by_block
+  build: unlocked.papers.forward_gradient.items.paper_figures.losses_by_block
   panels: { over_epochs: [block_test_loss/0, probe_test_loss/0] }
   experiments:
     - &probed_16 { model.name: resnet18_16, model.auxiliary_width: 1, target: global, guess: global, probes: cnn }
@@ -230,7 +230,7 @@ figure_8:
     Bottom: cosine between the local guess and the global target on fixed batches, mean over samples. Lines show the
     mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
-  build: unlocked.papers.forward_gradient.paper_figures.local_guesses
+  build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }
   experiments:
     - { model.name: resnet18_16, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
@@ -244,7 +244,7 @@ figure_9:
     Bottom: cosine between the local guess and the global target on fixed batches, mean over the block's parameter
     tensors. Lines show the mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
-  build: unlocked.papers.forward_gradient.paper_figures.local_guesses
+  build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }
   experiments:
     - { model.name: resnet18_16, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: weight, measure.tensors: true }
@@ -259,7 +259,7 @@ agreement:
     deviations, crosses cells that diverged, and ρ is Spearman's rank correlation. Last panel: of two cells of one table
     and data set that the paper prints further apart than the sum of their deviations (where it prints none: the median
     one), the share that our means put in the same order. Dashed: chance.
-  build: unlocked.papers.forward_gradient.paper_figures.agreement
+  build: unlocked.papers.forward_gradient.items.paper_figures.agreement
   panels: { final: [test_accuracy] }
   cells_of: [table_2, table_3, table_4, table_5, table_6, table_7, table_8, table_9, table_10, table_11, table_12]
 taxonomy:
@@ -268,7 +268,7 @@ taxonomy:
   caption: >
     Each cell is one method; published methods are named. Cells with "the paper's" are the combinations that "Can
     Forward Gradient Match Backpropagation?" studies.
-  build: unlocked.papers.forward_gradient.tables.taxonomy
+  build: unlocked.papers.forward_gradient.items.tables.taxonomy
 accuracy_8_blocks:
   kind: table
   title: accuracy with ResNet-18 in 8 blocks
@@ -276,7 +276,7 @@ accuracy_8_blocks:
     Test accuracy at the end of training (in brackets: training accuracy since the previous evaluation), by target,
     guess, space and auxiliary net. Unless the row says otherwise, guesses in the weights have one coefficient per
     parameter tensor and batch, guesses in the activities one per block and sample.
-  build: unlocked.papers.forward_gradient.tables.accuracy
+  build: unlocked.papers.forward_gradient.items.tables.accuracy
   panels: { final: [test_accuracy, train_accuracy] }
   needs:
     - grid: { target: global, guess: [global, frozen] }
@@ -307,7 +307,7 @@ learning_rate:
     runs): the local target with a guess other than the local one; dotted: guesses in the weights with one coefficient
     per sample. Auxiliary nets: ${scale.forward_gradient.auxiliary}. Points show the mean over seeds, bars the standard
     deviation.
-  build: unlocked.papers.forward_gradient.figures.learning_rate
+  build: unlocked.papers.forward_gradient.items.figures.learning_rate
   pilot: ["*"]
   panels: { final: [test_accuracy, train_accuracy] }
   needs:
@@ -342,7 +342,7 @@ accuracy_16_blocks:
   caption: >
     As with 8 blocks, but with one block per convolution and without skip connections. Test accuracy at the end of
     training (in brackets: training accuracy since the previous evaluation).
-  build: unlocked.papers.forward_gradient.tables.accuracy
+  build: unlocked.papers.forward_gradient.items.tables.accuracy
   panels: { final: [test_accuracy, train_accuracy] }
   needs:
     - grid: { model.name: resnet18_16, target: global, guess: [global, frozen] }
@@ -370,7 +370,7 @@ accuracy_imagenet32:
   caption: >
     Test accuracy of ResNet-18 in 8 blocks at the end of training (in brackets: training accuracy since the previous
     evaluation).
-  build: unlocked.papers.forward_gradient.tables.accuracy
+  build: unlocked.papers.forward_gradient.items.tables.accuracy
   panels: { final: [test_accuracy, train_accuracy] }
   needs:
     - grid: &large
@@ -392,7 +392,7 @@ noise:
     Test accuracy at the end of training (in brackets: training accuracy since the previous evaluation) with Gaussian
     and with Rademacher (plus or minus one) guesses, in both spaces and for both targets. Auxiliary nets of the local
     target: ${scale.forward_gradient.auxiliary}.
-  build: unlocked.papers.forward_gradient.tables.noise
+  build: unlocked.papers.forward_gradient.items.tables.noise
   panels: { final: [test_accuracy, train_accuracy] }
   needs:
     - grid: { target: global, guess: frozen }
@@ -406,7 +406,7 @@ aligned_auxiliary:
     auxiliary net of the first is either a copy of the second block and the classifier, with weights of its own, or a
     small net. Test accuracy at the end of training, training accuracy since the previous evaluation, and cosine between
     target and guess in block 1 at the end.
-  build: unlocked.papers.forward_gradient.tables.aligned_auxiliary
+  build: unlocked.papers.forward_gradient.items.tables.aligned_auxiliary
   panels: { final: [test_accuracy, train_accuracy], over_epochs: [cosine/0] }
   needs:
     - grid: { model.name: resnet18_2, target: global, guess: [global, frozen] }
@@ -427,7 +427,7 @@ auxiliary_cost:
   caption: >
     Trainable parameters and multiply-adds (forward pass of one sample) of all auxiliary nets of a kind together, and
     their share of those of the net itself (blocks and classifier). The net in two blocks has one auxiliary net.
-  build: unlocked.papers.forward_gradient.tables.auxiliary_cost
+  build: unlocked.papers.forward_gradient.items.tables.auxiliary_cost
   panels: { final: [parameters/cnn/0, parameters/mlp/0, parameters/linear/0] }
   needs:
     - grid:
@@ -440,7 +440,7 @@ hyperparameters:
   caption: >
     Settings of backpropagation for each data set and net, read from the records of its runs. The other methods differ
     only in the learning rate.
-  build: unlocked.papers.forward_gradient.tables.hyperparameters
+  build: unlocked.papers.forward_gradient.items.tables.hyperparameters
   panels: { over_epochs: [train_loss] }
   needs:
     - grid: { model.name: [resnet18_8, resnet18_16, resnet18_2], target: global, guess: global }
@@ -452,7 +452,7 @@ alignment:
     Cosine between the global target and the guess during training, for every block but the last, on fixed batches
     (activities: mean over samples; weights: all tensors of a block concatenated). Auxiliary nets:
     ${scale.forward_gradient.auxiliary}. Lines show the mean over seeds.
-  build: unlocked.papers.forward_gradient.figures.alignment
+  build: unlocked.papers.forward_gradient.items.figures.alignment
   panels: { over_epochs: [cosine/0, cosine/3, cosine/6] }
   needs:
     - grid: &heads
@@ -470,7 +470,7 @@ alignment_same_weights:
     which the local and the fixed NTK guess are the same. Weights: one coefficient per tensor, all tensors of a block
     concatenated; activities: mean over samples. Lines show the mean over seeds, bands the range. Auxiliary nets:
     ${scale.forward_gradient.auxiliary}.
-  build: unlocked.papers.forward_gradient.figures.alignment_same_weights
+  build: unlocked.papers.forward_gradient.items.figures.alignment_same_weights
   panels: { final: [alignment/local/weight/0, alignment/ntk/weight/0, alignment/random/weight/0] }
   needs:
     - grid:
@@ -485,7 +485,7 @@ learning_curves:
     Loss and accuracy on training batches (mean since the previous evaluation) and on the test set, for every guess with
     the global target. Backpropagation and local learning have the same curves in both rows. Auxiliary nets:
     ${scale.forward_gradient.auxiliary}. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.forward_gradient.figures.learning_curves
+  build: unlocked.papers.forward_gradient.items.figures.learning_curves
   panels: { over_epochs: [train_loss, train_accuracy, test_loss, test_accuracy] }
   needs:
     - grid: { target: global, guess: global }
@@ -500,7 +500,7 @@ norms:
     guess divided by that of the target; right: norm of the estimated gradient divided by that of the true one. Points
     are medians over samples or tensors (right: one value per block), bars reach from the 10 % to the 90 % quantile; all
     are means over seeds. Auxiliary nets: ${scale.forward_gradient.auxiliary}.
-  build: unlocked.papers.forward_gradient.figures.norms
+  build: unlocked.papers.forward_gradient.items.figures.norms
   panels: { over_epochs: [coefficient_q50/0, norm_ratio_q50/0, estimate_norm_ratio/0] }
   needs:
     - grid: *heads
@@ -511,7 +511,7 @@ width:
   caption: >
     Test accuracy at the end of training against the width (factor on the net's channels), with the global target. Lines
     show the mean over seeds, bars the range. Auxiliary nets: ${scale.forward_gradient.auxiliary}.
-  build: unlocked.papers.forward_gradient.figures.width
+  build: unlocked.papers.forward_gradient.items.figures.width
   panels: { final: [test_accuracy] }
   needs:
     - grid: { model.width: "${scale.forward_gradient.widths}", target: global, guess: global }
@@ -535,7 +535,7 @@ estimator_error:
     larger. Guesses in the weights have one coefficient per
     tensor, those in the activities and in "weights, per sample" one per sample. Means over seeds. Auxiliary nets:
     ${scale.forward_gradient.auxiliary}.
-  build: unlocked.papers.forward_gradient.figures.estimator_error
+  build: unlocked.papers.forward_gradient.items.figures.estimator_error
   panels:
     final:
       - relative_error/local/activity/0
@@ -557,7 +557,7 @@ forward_mode_cost:
     of three calls on the machine that ran this, relative to the forward pass from block 1. Memory: peak of the tensors
     created, without weights and images, relative to backpropagation from block 1; also for exact per-sample
     coefficients, which take several products at a time.
-  build: unlocked.papers.forward_gradient.figures.forward_mode_cost
+  build: unlocked.papers.forward_gradient.items.figures.forward_mode_cost
   panels:
     final: [seconds/forward/0, seconds/jvp/0, seconds/backpropagation/0, bytes/jvp/0, bytes/backpropagation/0]
   needs:
@@ -570,7 +570,7 @@ batchnorm_coupling:
     exact ones, for random guesses at the output of every block but the last, on untrained nets in double precision.
     With batch statistics, samples interact and a single pass is wrong, but its sum over the batch is still exact.
     Points show the mean over seeds.
-  build: unlocked.papers.forward_gradient.figures.batchnorm_coupling
+  build: unlocked.papers.forward_gradient.items.figures.batchnorm_coupling
   panels:
     final:
       - per_sample_error/batch_statistics/0

@@ -111,8 +111,8 @@ def test_what_an_edit_retrains(before, package, module, old, new, expected):
 
 
 DRAWN = {
-    "one figure": ("papers/acid/figures.py", "def figure_2(context: Context) -> Figure:", {"figure_2"}),
-    "a constant that two use": ("papers/acid/figures.py", 'EPOCHS = "epochs', {"figure_1", "figure_5"}),
+    "one figure": ("papers/acid/items/figures.py", "def figure_2(context: Context) -> Figure:", {"figure_2"}),
+    "a constant that two use": ("papers/acid/items/figures.py", 'EPOCHS = "epochs', {"figure_1", "figure_5"}),
 }
 
 

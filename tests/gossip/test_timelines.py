@@ -8,7 +8,7 @@ import pytest
 from unlocked.gossip import schedule as schedules
 from unlocked.gossip import topology
 from unlocked.gossip.schedule import COMMUNICATION, GRADIENT
-from unlocked.papers.acid.figures import asynchronous_trace, synchronous_trace
+from unlocked.papers.acid.items.figures import asynchronous_trace, synchronous_trace
 
 
 def test_traces_show_the_same_gradients() -> None:

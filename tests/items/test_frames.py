@@ -11,7 +11,7 @@ from unlocked.items import latex, measures, style
 from unlocked.items.context import Context, data_titles, facts, note_of_copies, note_of_rate
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table, mean_deviation, number, tabulate
-from unlocked.papers.acid.tables import between_gradients
+from unlocked.papers.acid.items.tables import between_gradients
 
 COLUMNS = ["run", "step", "epoch", "virtual_time", "wall_time", "metric", "index", "value"]
 

@@ -24,7 +24,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus, over_training
 from unlocked.items.table import Table
-from unlocked.papers.acid.methods import GRAPH_ROWS
+from unlocked.papers.acid.items.methods import GRAPH_ROWS
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.report.build import build, context_of

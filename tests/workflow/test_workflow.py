@@ -130,14 +130,14 @@ def test_it_is_a_module_of_another_workflow(rules: str, prefix: str, built: Path
 
 
 def test_editing_a_figure_redraws_that_figure(built: Path, snakemake: Snakemake) -> None:
-    place = built / "src/unlocked/papers/acid/figures.py"
+    place = built / "src/unlocked/papers/acid/items/figures.py"
     with edited(place, "node_size=12", "node_size=13"):
         assert waiting(snakemake(*TARGETS, "-n")) == {"acid_figure_6"}
 
 
 @pytest.mark.long
 def test_a_failing_item_says_its_name_and_takes_no_other_with_it(built: Path, snakemake: Snakemake) -> None:
-    with edited(built / "src/unlocked/papers/acid/figures.py", "def figure_2(", "def figure_2(more, "):
+    with edited(built / "src/unlocked/papers/acid/items/figures.py", "def figure_2(", "def figure_2(more, "):
         said = snakemake("acid_figure_2", "acid_table_1", fails=True).stderr
     assert "\nunlocked: acid_figure_2 was not drawn: TypeError" in said
     assert (built / "paper_figures/quick/acid/table_1.md").is_file()

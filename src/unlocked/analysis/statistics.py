@@ -32,7 +32,7 @@ from unlocked.items import measures
 from unlocked.items.cell import matches
 from unlocked.items.frames import Frames
 from unlocked.papers.acid import cluster
-from unlocked.papers.acid.paper_tables import count_accelerated, count_synchronous
+from unlocked.papers.acid.items.paper_tables import count_accelerated, count_synchronous
 from unlocked.papers.run import Run
 from unlocked.registry import name_of
 from unlocked.settings import build, flatten

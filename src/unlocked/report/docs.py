@@ -20,9 +20,9 @@ from unlocked._utils.units import plural
 from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture
-from unlocked.papers.acid.comparisons import EARLIER
-from unlocked.papers.acid.methods import named
-from unlocked.papers.forward_gradient import tables
+from unlocked.papers.acid.items.comparisons import EARLIER
+from unlocked.papers.acid.items.methods import named
+from unlocked.papers.forward_gradient.items import tables
 from unlocked.planning.plan import Plan
 from unlocked.report import costs, overview
 from unlocked.report.runs_table import group

@@ -12,7 +12,7 @@ import pytest
 from unlocked.gossip.topology import GRAPHS, Graph
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.papers.acid import comparisons, figures, tables
+from unlocked.papers.acid.items import comparisons, figures, tables
 
 WHEEL = Graph("wheel", lambda workers, _seed: nx.wheel_graph(workers), 4, lambda workers: "")
 CUBE = Graph("cube", WHEEL.build, 8, lambda workers: "" if workers in (8, 27, 64) else "must be a third power")

@@ -18,7 +18,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.table import Row
-from unlocked.papers.forward_gradient.tables import SPACES, by_method
+from unlocked.papers.forward_gradient.items.tables import SPACES, by_method
 from unlocked.vision.networks import NETWORKS
 
 METHOD = ["target", "guess", "space"]

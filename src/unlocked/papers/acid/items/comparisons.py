@@ -22,7 +22,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus, over_training
 from unlocked.items.output import Canvas, drawn_from
-from unlocked.papers.acid.methods import (
+from unlocked.papers.acid.items.methods import (
     COLORS,
     NAMES,
     PARTITION_NAMES,

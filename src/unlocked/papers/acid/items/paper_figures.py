@@ -18,8 +18,8 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas, Figure, drawn_from
 from unlocked.items.style import draw_curves
-from unlocked.papers.acid.figures import DISTANCE, EPOCHS, LOSS, draw_graph
-from unlocked.papers.acid.methods import COLORS, NAMES, at_rate, by_workers, constants
+from unlocked.papers.acid.items.figures import DISTANCE, EPOCHS, LOSS, draw_graph
+from unlocked.papers.acid.items.methods import COLORS, NAMES, at_rate, by_workers, constants
 
 CURVE = ["method", "workers", "rate"]  # settings that identify a curve
 NARROW = 1.3 * style.COLUMN  # inches: width of a figure with one panel

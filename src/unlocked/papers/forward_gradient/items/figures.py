@@ -19,7 +19,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.style import draw_curves
-from unlocked.papers.forward_gradient.tables import SPACES, by_method, guess_order
+from unlocked.papers.forward_gradient.items.tables import SPACES, by_method, guess_order
 
 
 def guesses_in(frames: Frames) -> list[str]:

@@ -18,8 +18,8 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import settled
 from unlocked.items.output import Canvas, drawn_from
-from unlocked.papers.acid.comparisons import WEAKER, fraction, look_of
-from unlocked.papers.acid.methods import COLORS, NAMES, color_of_size, reference
+from unlocked.papers.acid.items.comparisons import WEAKER, fraction, look_of
+from unlocked.papers.acid.items.methods import COLORS, NAMES, color_of_size, reference
 
 CASES = ["optim.lr", "optim.momentum", "quadratic.heterogeneous"]
 OTHERS = {(0.005, 0.9): style.ORANGE, (0.05, 0.0): style.PURPLE, (0.005, 0.0): style.SKY}  # by learning rate, momentum

@@ -12,7 +12,7 @@ from unlocked.forward_gradient.method import Method
 from unlocked.items.comparison import compare_cells, tabulate_cells
 from unlocked.items.context import Context
 from unlocked.items.table import Row, Table
-from unlocked.papers.forward_gradient.tables import SPACES, by_method
+from unlocked.papers.forward_gradient.items.tables import SPACES, by_method
 from unlocked.vision.data import DATASETS
 from unlocked.vision.networks import NETWORKS
 

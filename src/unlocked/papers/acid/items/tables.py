@@ -24,9 +24,18 @@ from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus, exponent
 from unlocked.items.output import drawn_from
 from unlocked.items.table import Format, Row, Table, mean_deviation, number, tabulate
-from unlocked.papers.acid import cluster, methods, paper_tables
-from unlocked.papers.acid.comparisons import compared
-from unlocked.papers.acid.methods import GRAPH_ROWS, NAMES, PARTITION_NAMES, RATE_ROWS, below, constants, reference
+from unlocked.papers.acid import cluster
+from unlocked.papers.acid.items import methods, paper_tables
+from unlocked.papers.acid.items.comparisons import compared
+from unlocked.papers.acid.items.methods import (
+    GRAPH_ROWS,
+    NAMES,
+    PARTITION_NAMES,
+    RATE_ROWS,
+    below,
+    constants,
+    reference,
+)
 from unlocked.vision.networks import NETWORKS
 
 OVER_SEEDS = "Mean ± standard deviation over seeds"

@@ -16,7 +16,7 @@ from unlocked.items.context import Context
 from unlocked.items.measures import exponent
 from unlocked.items.table import NONE, OURS, PUBLISHED, Format, Row, Table, number, tabulate
 from unlocked.papers.acid import cluster
-from unlocked.papers.acid.methods import NAMES, TITLES, chi
+from unlocked.papers.acid.items.methods import NAMES, TITLES, chi
 
 RATES = {  # by method: the published orders for strongly convex and for non-convex functions
     "Koloskova et al. 2020": (

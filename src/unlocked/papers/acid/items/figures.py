@@ -25,7 +25,7 @@ from unlocked.items.output import Canvas, Figure, drawn_from
 from unlocked.items.style import draw as draw
 from unlocked.items.style import draw_curves
 from unlocked.papers.acid.cluster import CLUSTER
-from unlocked.papers.acid.methods import (
+from unlocked.papers.acid.items.methods import (
     COLORS,
     FITTED,
     NAMES,
