@@ -12,12 +12,12 @@ import sys
 from snakemake.utils import min_version
 
 sys.path.insert(0, f"{workflow.current_basedir}/src")
-from unlocked.artifact import files
+from unlocked._utils import paths
 
 try:
-    from unlocked.artifact import workflow as flow
+    from unlocked.workflow import rules as flow
 except ModuleNotFoundError as error:
-    sys.exit(f"unlocked: {files.absent(error) or error}")
+    sys.exit(f"unlocked: {paths.install_hint(error) or error}")
 
 min_version("9.17")  # the first version in which a priority can be a function
 

@@ -156,11 +156,11 @@ def command(arguments):
     if targets.is_command(arguments, {action.__name__: options for action, options in cli.COMMANDS.items()}):
         return ["unlocked", *arguments]
     if {"-h", "--help"} & set(arguments):
-        print(f"{__doc__}\n{targets.listed(ROOT)}")
+        print(f"{__doc__}\n{targets.describe_targets(ROOT)}")
         sys.exit()
-    if line := targets.unknown(arguments, ROOT):
+    if line := targets.explain_unknown(arguments, ROOT):
         fail(line)
-    return ["snakemake", *targets.arguments(arguments)]
+    return ["snakemake", *targets.snakemake_arguments(arguments)]
 
 
 def main():
@@ -173,7 +173,7 @@ def main():
     from unlocked._utils import paths
 
     paths.find_home()
-    if module == "snakemake" and (line := paths.closed(arguments)):
+    if module == "snakemake" and (line := paths.unwritable_message(arguments)):
         fail(line)
     # so that the environment's snakemake, wandb and unlocked are found first
     os.environ["PATH"] = f"{PYTHON.parent}{os.pathsep}{os.environ.get('PATH', '')}"

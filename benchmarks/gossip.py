@@ -33,20 +33,20 @@ from unlocked.papers.acid.settings import Acid, Evaluation, LargeBatch, Network,
 from unlocked.papers.acid.training import GossipTraining
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
-from unlocked.planning.config import Bases, load_scale
-from unlocked.training.runner import data_key, load_data, training_of
+from unlocked.planning.config import RunFactory, load_scale
+from unlocked.training.runner import build_training, data_key, load_data
 from unlocked.vision.data import Dataset
 
 
 def run_of(settings: dict[str, Any]) -> Run:
     """Return a run of the A²CiD² paper at the quick scale (digits, a multilayer perceptron) with these settings."""
-    return Bases(PAPERS["acid"], load_scale("quick"), {}).run(settings)
+    return RunFactory(PAPERS["acid"], load_scale("quick"), {}).run(settings)
 
 
 def measurements(settings: dict[str, Any]) -> Iterator[Measurement]:
     """Train such a run to the end and yield its evaluations."""
     run = run_of(settings)
-    training = training_of(run, load_data(data_key(run)))
+    training = build_training(run, load_data(data_key(run)))
     for span in range(training.spans):
         for _ in training.advance(span, 0):
             pass
@@ -157,7 +157,7 @@ def growth_cell(study: str, workers: int) -> dict[str, Any]:
     run = run_of(settings)
     data = load_data(data_key(run))
     before, start = psutil.Process().memory_info().rss, time.process_time()
-    training: Any = training_of(run, data)
+    training: Any = build_training(run, data)
     prepared = time.process_time()
     for _ in training.advance(0, 0):
         pass

@@ -25,9 +25,9 @@ from unlocked.gossip.workers import bind, flat_parameters
 from unlocked.papers import PAPERS
 from unlocked.papers.acid.common import build_model
 from unlocked.papers.run import Run
-from unlocked.planning.config import Bases, load_scale
+from unlocked.planning.config import RunFactory, load_scale
 from unlocked.planning.plan import Plan
-from unlocked.training.runner import training_of
+from unlocked.training.runner import build_training
 from unlocked.vision import models
 
 EPOCHS, IMAGES = 300, 50_000  # of a CIFAR-10 run of the A²CiD² paper at the scale `paper`
@@ -67,7 +67,7 @@ class Bench:
         self.size, self.device, self.cuda = size, device, device.startswith("cuda")
         self.data = pages.noise(size.images, size.pixels, 3, 4).to(device)
         self.bases = {
-            key: Bases(paper, load_scale("gpu"), {"device": device, "wandb": "disabled"})
+            key: RunFactory(paper, load_scale("gpu"), {"device": device, "wandb": "disabled"})
             for key, paper in PAPERS.items()
         }
 
@@ -80,7 +80,7 @@ class Bench:
         return self.bases[paper].run({**own, **settings})
 
     def training(self, paper: str, settings: dict[str, Any]) -> Any:
-        return training_of(self.run(paper, settings), self.data)
+        return build_training(self.run(paper, settings), self.data)
 
     def precisions(self) -> dict[str, AbstractContextManager[Any]]:
         """Return the contexts for torch's default precision and for autocast to bfloat16, keyed by name."""

@@ -53,9 +53,9 @@ TESTS = {  # for every file, the tests that should notice errors in it
     "forward_gradient/guesses": f"{FORWARD}method.py {FORWARD}estimate_reference.py",
     "report/claims": CLAIMS,
     "report/statistics": CLAIMS,
-    "artifact/record": "tests/store/test_record.py",
-    "artifact/loop": "tests/training/test_loop.py",
-    "artifact/folders": "tests/store/test_record.py tests/training/test_loop.py tests/training/test_runner.py",
+    "store/record": "tests/store/test_record.py",
+    "training/loop": "tests/training/test_loop.py",
+    "store/integrity": "tests/store/test_record.py tests/training/test_loop.py tests/training/test_runner.py",
     "vision/partition": "tests/vision/test_partition.py",
 }
 SWAPS = [(ast.Lt, ast.LtE), (ast.Gt, ast.GtE), (ast.Eq, ast.NotEq), (ast.Is, ast.IsNot), (ast.In, ast.NotIn)]

@@ -31,7 +31,7 @@ from hosts import LOOKS, Data, Job
 
 from unlocked.gossip import topology
 from unlocked.items import style
-from unlocked.store.record import provenance
+from unlocked.store.record import describe_process
 from unlocked.vision.data import load
 
 HERE = Path(__file__).parent
@@ -347,7 +347,7 @@ def main() -> None:
     topology.chi(topology.build("ring", 4))  # imports once what every host would
     gc.freeze()
     options.results.mkdir(parents=True, exist_ok=True)
-    book, made = Book(options), provenance()
+    book, made = Book(options), describe_process()
     found = learning(book)
     speeds = [row for job in SPEEDS for row in speed_table(book, job)]
     tables = {"learning": learning_table(found), "speed": speeds, "chaos": chaos_table(book)}

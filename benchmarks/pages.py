@@ -18,7 +18,7 @@ from typing import Any
 import pandas as pd
 import torch
 
-from unlocked.store.record import provenance
+from unlocked.store.record import describe_process
 from unlocked.vision.data import Dataset, Split
 
 Rows = list[dict[str, Any]]
@@ -86,7 +86,7 @@ def write(name: str, text: str, measure: Callable[[argparse.Namespace], dict[str
         parser.add_argument(*spellings, type=type(value[0] if many else value), default=value, nargs="*" * many or None)
     arguments = parser.parse_args()
     torch.set_num_threads(1)
-    made, load = provenance(), round(os.getloadavg()[0], 2)
+    made, load = describe_process(), round(os.getloadavg()[0], 2)
     tables = measure(arguments)
     where = {"commit": made["commit"], **made["hardware"], **made["versions"], "load": load}
     told = "{processor}, {cores} cores, python {python}, torch {torch}; load of the machine before: {load}"

@@ -39,7 +39,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.acid import settings as acid
 from unlocked.papers.acid.items.tables import distributions
 from unlocked.papers.acid.processes.training import ProcessTraining
-from unlocked.planning.config import Bases, load_scale
+from unlocked.planning.config import RunFactory, load_scale
 from unlocked.store import record
 from unlocked.training import runner
 from unlocked.vision.data import Dataset
@@ -337,11 +337,11 @@ def agreement(graph: str, rate: float, seeds: int, results: Path) -> pages.Rows:
     """Train on the digits with both engines, without and with the A²CiD² momentum, and compare the engines."""
     shared = {"graph": graph, "rate": rate, "workers": WORKERS, "evaluation.points": 10}
     shared["optim.epochs"] = (GRADIENTS + 0.5) / (1437 // 8)
-    bases = Bases(PAPERS["acid"], load_scale("quick"), {"wandb": "disabled"})
+    bases = RunFactory(PAPERS["acid"], load_scale("quick"), {"wandb": "disabled"})
     cases = itertools.product(METHODS, ENGINES.values(), range(seeds))
     runs = [bases.run({**shared, **engine, "method": method, "seed": seed}) for method, engine, seed in cases]
     runner.train(runs, results)
-    frames = record.frames(record.load(record.folder_of(results, run)) for run in runs)
+    frames = record.to_frames(record.load(record.folder_of(results, run)) for run in runs)
     talks = 2 * frames.runs["counts.communications"] / frames.runs["counts.gradients"]
     means = frames.runs.assign(talks=talks, distance=settled(frames, "consensus_distance"))
     means = means.groupby(["method", "engine"])[["talks", "distance"]].mean()

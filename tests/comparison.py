@@ -39,19 +39,19 @@ def of_other_code(folder: Path) -> None:
     path = folder / "summary.json"
     summary = json.loads(path.read_text())
     summary["provenance"]["code"] = "older"
-    path.write_text(json.dumps(integrity.sealed(summary, folder)))
+    path.write_text(json.dumps(integrity.seal_summary(summary, folder)))
 
 
 def assert_survives_stops(run: Run, data: Any, folder: Path, stops: int = 2) -> None:
     """Check that a run that is stopped between evaluations and continued leaves the record of an uninterrupted run."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(loop, "STEPS_PER_LOOK", 1)
+        patch.setattr(loop, "STEPS_PER_CHECK", 1)
         for _ in range(stops):
             with pytest.raises(Interrupted):
                 train_here(run, folder / "stopped", data, StopAfter(1))
     continued, whole = (train_here(run, folder / place, data) for place in ("stopped", "whole"))
     assert continued.summary["provenance"]["resumed"] == stops
-    assert not record.partial(continued.folder).exists()
+    assert not record.partial_folder(continued.folder).exists()
     assert_same_record(continued, whole)
 
 

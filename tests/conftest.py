@@ -85,7 +85,7 @@ def tiny_run() -> MakeRun:
     Its arguments change settings: `tiny_run({"optim.lr": 1})` or `tiny_run(workers=8)`.
     """
     scale = config.load_scale("quick", [f"acid.training.{key}={value}" for key, value in TINY.items()])
-    bases = config.Bases(PAPERS["acid"], scale, {"wandb": "disabled"})
+    bases = config.RunFactory(PAPERS["acid"], scale, {"wandb": "disabled"})
     return lambda changes=None, **more: bases.run((changes or {}) | more)
 
 

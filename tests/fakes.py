@@ -340,7 +340,7 @@ def wandb_here(patch: pytest.MonkeyPatch, home: Path) -> Iterator[WandbServer]:
             patch.setenv(f"WANDB_{name}", value)
         patch.setenv("HOME", str(home))
         wandb.teardown()
-        logger.ready.cache_clear()
+        logger.is_reachable.cache_clear()
         yield fake
         wandb.teardown()
-        logger.ready.cache_clear()
+        logger.is_reachable.cache_clear()

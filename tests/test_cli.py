@@ -93,7 +93,7 @@ def test_a_records_config_reproduces_the_record(
 def test_how_a_file_of_a_run_is_executed_is_an_option() -> None:
     """`--runtime` applies to config files as it does to runs of the plan, and overrides what the file says."""
     parsed = cli.parser().parse_args(["train", str(ROOT / "workflow/sweeps/run.yaml"), "--runtime", "threads=2"])
-    assert [run.runtime.threads for run in cli.wanted_runs(parsed)[0]] == [2]
+    assert [run.runtime.threads for run in cli.select_runs(parsed)[0]] == [2]
 
 
 def test_a_list_of_runs_that_an_earlier_version_wrote(tiny_run: Any, tmp_path: Path) -> None:
@@ -102,7 +102,7 @@ def test_a_list_of_runs_that_an_earlier_version_wrote(tiny_run: Any, tmp_path: P
     path = tmp_path / "list.json"
     path.write_text(json.dumps({"runs": [{"settings": run.settings(), "items": ["acid_figure_1"]} for run in runs]}))
     for chosen, more in ((runs, []), (runs[1:], ["--runs", runs[1].id])):
-        found = cli.wanted_runs(cli.parser().parse_args(["train", "--list", str(path), *more]))
+        found = cli.select_runs(cli.parser().parse_args(["train", "--list", str(path), *more]))
         assert found == (chosen, {run.id: ["acid_figure_1"] for run in chosen})
 
 
@@ -136,15 +136,15 @@ def test_human_time(seconds: float, text: str) -> None:
 
 def test_the_page_of_settings_is_current() -> None:
     """`docs/settings.md` matches the code. After a change of settings, `unlocked settings --write` updates it."""
-    assert settings_docs.PAGE.read_text() == settings_docs.page()
+    assert settings_docs.PAGE.read_text() == settings_docs.render_page()
 
 
 def test_every_setting_is_documented() -> None:
     """The page lists every kind of run and all its settings, with type, default, range and meaning."""
-    page = settings_docs.page()
+    page = settings_docs.render_page()
     for kind in (kind for paper in PAPERS.values() for kind in paper.kinds):
         assert f"`{kind.__name__}`" in page
-        for name, spec in [*settings_docs.free(kind), *names(type(kind().runtime))]:
+        for name, spec in [*settings_docs.free_settings(kind), *names(type(kind().runtime))]:
             assert f"| `{name}` |" in page
             assert spec.rule.says, name
     assert "| `rate` | number | `1.0` | above 0, at most 1e+06 |" in page

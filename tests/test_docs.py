@@ -19,6 +19,7 @@ from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.report import docs
 from unlocked.report.sources import Sources
+from unlocked.workflow.rules import Setup
 
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").glob("*.md"))]
 README = (ROOT / "README.md").read_text()
@@ -79,7 +80,7 @@ def check_workflow(words: list[str], plan: Plan) -> None:
         if word == "--config":
             pairs = (pair.split("=", 1) for pair in words)
             values = {key: int(value) if value.isdigit() else value for key, value in pairs}  # as Snakemake reads them
-            rules.Setup.read_or_exit({key: value for key, value in values.items() if key != "key"})
+            Setup.read_or_exit({key: value for key, value in values.items() if key != "key"})
             return
         if word in options:
             words = words[1:]

@@ -13,7 +13,7 @@ import networkx as nx
 import pytest
 import torch
 
-from unlocked._compat import config, plan, train
+from unlocked import config, plan, train
 from unlocked.forward_gradient import Method, estimate
 from unlocked.gossip import topology
 from unlocked.planning.config import ROOT
@@ -28,13 +28,13 @@ RELEASES = {path.parent.name: json.loads(path.read_text()) for path in sorted(ST
 
 GONE = {  # internal names of 0.1.0 that were never documented
     "unlocked.gossip.topology.check_rate",
-    "unlocked._compat.plan.Plan.batches_of",
-    "unlocked._compat.plan.Plan.data_sets",
-    "unlocked._compat.plan.Plan.items_of",
+    "unlocked.plan.Plan.batches_of",
+    "unlocked.plan.Plan.data_sets",
+    "unlocked.plan.Plan.items_of",
     "unlocked.record.Record",  # created by `load`, not by users
     *(f"unlocked.record.{name}" for name in ("current", "drop_checkpoints", "git", "installed", "validate_summary")),
     "unlocked.record.validator",
-    *(f"unlocked.analysis.claims.{name}" for name in ("as_text", "table")),  # now in `unlocked._compat.claims`
+    *(f"unlocked.report.claims.{name}" for name in ("as_text", "table")),  # now in `unlocked.claims`
 }
 
 

@@ -5,9 +5,9 @@ Jobs of a workflow send their command to the workflow's preloaded process; all o
 
 import sys
 
-from unlocked.workflow.fork_client import ask
+from unlocked.workflow.fork_client import run_in_server
 
-if (code := ask(sys.argv[1:])) is None:
+if (code := run_in_server(sys.argv[1:])) is None:
     from unlocked.cli import main
 
     code = main()

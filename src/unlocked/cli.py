@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import subprocess
+import sys
+import traceback
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -17,8 +20,16 @@ from typing import TYPE_CHECKING, Any
 from unlocked import __version__
 from unlocked._utils import paths
 from unlocked._utils.units import human_time
-from unlocked.artifact.outcome import outcome
-from unlocked.errors import DataError, SettingError, choose
+from unlocked.errors import (
+    DataError,
+    Interrupted,
+    MachineError,
+    SettingError,
+    StorageError,
+    choose,
+    named,
+    storage_error,
+)
 
 if TYPE_CHECKING:
     from unlocked.papers.run import Run
@@ -26,6 +37,7 @@ if TYPE_CHECKING:
     from unlocked.report.sources import Sources
 
 Action = Callable[[argparse.Namespace], int | None]  # a command; returns an exit code, or None for 0
+PLAIN = (SettingError, DataError, MachineError, StorageError)  # errors whose messages say what to do
 MANY: dict[str, Any] = {"nargs": "*", "action": "extend"}
 PAIRS = {**MANY, "default": [], "metavar": "KEY=VALUE"}
 FLAG = {"action": "store_true"}
@@ -77,9 +89,9 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
 
 def read_plan(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Plan:
     from unlocked.planning.config import from_dotlist
-    from unlocked.planning.plan import planned
+    from unlocked.planning.plan import get_plan
 
-    return planned(arguments.scale, arguments.set, from_dotlist(arguments.runtime), only)
+    return get_plan(arguments.scale, arguments.set, from_dotlist(arguments.runtime), only)
 
 
 def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Sources:
@@ -98,7 +110,7 @@ def note_kept(sources: Sources, path: Path) -> bool:
     return path.is_file()
 
 
-def write(path: Path | None, text: str) -> None:
+def write_output(path: Path | None, text: str) -> None:
     if path is not None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
@@ -132,7 +144,7 @@ def tell_stale(plan: Plan, commit: str, same_results: bool) -> None:
     """Print the runs to train again after code changes since a commit, or record that their results are identical."""
     from unlocked.fingerprint import diff
 
-    found = diff.since(commit, plan.runs)
+    found = diff.find_stale(commit, plan.runs)
     print(*found.lines(plan.scale.name, len(plan.runs)), sep="\n")
     if same_results and found.runs:
         diff.declare_same(found)
@@ -148,12 +160,12 @@ def data(arguments: argparse.Namespace) -> None:
         sizes = {"train": len(read.train), "test": len(read.test), "classes": read.classes, "pixels": read.size}
         own = {"class_names": read.class_names, "note": read.copies} if read.class_names else {}
         facts = {"name": name, "source": read.source, "checksum": read.checksum, **sizes, **own}
-        write(arguments.out, f"{json.dumps(facts, indent=1)}\n")
+        write_output(arguments.out, f"{json.dumps(facts, indent=1)}\n")
         text = json.dumps(facts, indent=1, ensure_ascii=False)
         print(text.encode(errors="backslashreplace").decode())  # names of files need not be valid Unicode
 
 
-def wanted_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, list[str]]]:
+def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, list[str]]]:
     """Return the runs that `train` has to train, and the items that need each run, keyed by run id."""
     if arguments.configs:
         from unlocked.planning.config import run_from_file
@@ -174,18 +186,18 @@ def wanted_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
 
 def train(arguments: argparse.Namespace) -> None:
     """Train runs described in config files, or runs of the plan."""
-    runs, items = wanted_runs(arguments)
+    runs, items = select_runs(arguments)
     from unlocked import launcher
     from unlocked.training.runner import train
 
     done = train(runs, arguments.results, items, arguments.again)
-    if (here := launcher.place()) is not None and here.rank:
+    if (here := launcher.set_rank_variables()) is not None and here.rank:
         return  # only rank 0 reports
     print(f"{len(done)} of {len(runs)} runs trained, {len(runs) - len(done)} already there")
     if arguments.index is not None:
         from unlocked._compat.run_lists import index_text
 
-        write(arguments.index, index_text(runs, arguments.results))
+        write_output(arguments.index, index_text(runs, arguments.results))
 
 
 def reproduce(arguments: argparse.Namespace) -> None:
@@ -202,7 +214,7 @@ def item(arguments: argparse.Namespace) -> int:
 
         return fork_server.serve(arguments.serve, main)
     plan = read_plan(arguments, arguments.names)
-    return max(outcome(partial(draw_one, plan, name), arguments) for name in arguments.names)
+    return max(run_command(partial(draw_one, plan, name), arguments) for name in arguments.names)
 
 
 def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
@@ -278,7 +290,7 @@ def report(arguments: argparse.Namespace) -> None:
     elif arguments.dry_run:
         print(f"would upload {reports.listing(sources, reports.destination(sources))}")
     else:
-        sync.make(sources)
+        sync.create_missing_runs(sources)
         print(*reports.write(sources), sep="\n")
         for address in reports.upload(sources) if arguments.upload else ():
             print(address)
@@ -314,7 +326,7 @@ def doctor(arguments: argparse.Namespace) -> None:
     """Show what this machine can run, what is missing, and how long each scale would take here."""
     from unlocked.workflow import doctor
 
-    found = doctor.examined(arguments.root, arguments.results)
+    found = doctor.build_report(arguments.root, arguments.results)
     print(json.dumps(found, indent=1) if arguments.json else doctor.as_text(found))
 
 
@@ -334,8 +346,8 @@ def settings(arguments: argparse.Namespace) -> None:
     from unlocked.items.output import write_text
     from unlocked.workflow import settings_docs
 
-    page = settings_docs.page()
-    print(write_text(paths.own(settings_docs.PAGE), page) if arguments.write else page)
+    page = settings_docs.render_page()
+    print(write_text(paths.writable_path(settings_docs.PAGE), page) if arguments.write else page)
 
 
 PLANNED = "--scale --set --runtime"
@@ -368,7 +380,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
 COMMANDS: dict[Action, str] = {action: options for group in GROUPS.values() for action, options in group.items()}
 
 
-def listed() -> str:
+def list_commands() -> str:
     """Return the list of commands for `--help`."""
     lines = []
     for title, group in GROUPS.items():
@@ -377,7 +389,7 @@ def listed() -> str:
 
 
 def parser() -> argparse.ArgumentParser:
-    about = f"From config to figure, in one step or step by step.\n{listed()}"
+    about = f"From config to figure, in one step or step by step.\n{list_commands()}"
     raw = argparse.RawDescriptionHelpFormatter
     top = argparse.ArgumentParser(prog="unlocked", description=about, formatter_class=raw, usage="unlocked COMMAND ...")
     top.add_argument("--version", action="version", version=f"unlocked {__version__}")
@@ -392,6 +404,38 @@ def parser() -> argparse.ArgumentParser:
     return top
 
 
+def run_command(action: Callable[[argparse.Namespace], int | None], parsed: argparse.Namespace) -> int:
+    """Run a command and return its exit code.
+
+    An error that the user can fix is printed as one line. A command stopped by a signal returns 128 plus the signal's
+    number, as shells expect.
+    """
+    try:
+        return action(parsed) or 0
+    except KeyboardInterrupt:
+        return 130
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return 1
+    except Exception as error:
+        code, line = format_error(error, parsed)
+        print(f"unlocked: {': '.join([*getattr(error, '__notes__', ()), line])}", file=sys.stderr)
+        return code
+
+
+def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str]:
+    """Return the exit code and the message for an error. The traceback of an unexpected error is printed first."""
+    if isinstance(error, Interrupted):
+        return 128 + error.number, f"{error}; a checkpoint is kept and the next call continues"
+    place = next(filter(None, (getattr(parsed, name, None) for name in ("index", "out", "figures"))), Path.cwd())
+    if line := paths.install_hint(error) or str(
+        (error if isinstance(error, PLAIN) else storage_error(error, place)) or ""
+    ):
+        return 2, line
+    traceback.print_exc()
+    return 1, named(error)
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
     if arguments is None:  # called as a program
@@ -402,4 +446,4 @@ def main(arguments: Sequence[str] | None = None) -> int:
         from unlocked.training import allocator
 
         allocator.keep_freed_memory()
-    return outcome(parsed.action, parsed)
+    return run_command(parsed.action, parsed)

@@ -8,14 +8,14 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
-class Place:
+class ProcessRank:
     """Rank of this process, and the number of processes that were started together."""
 
     rank: int
     size: int
 
 
-def place() -> Place | None:
+def set_rank_variables() -> ProcessRank | None:
     """Return the place of this process among those started by torchrun or srun, or None if it was started alone.
 
     `RANK=0 WORLD_SIZE=1`, which some notebooks and schedulers set, also counts as alone.
@@ -31,7 +31,7 @@ def place() -> Place | None:
         env.setdefault("RANK", env["SLURM_PROCID"])
         env.setdefault("WORLD_SIZE", env["SLURM_STEP_NUM_TASKS"])
     size = int(env.get("WORLD_SIZE", 1)) if "RANK" in env else 1
-    return Place(int(env["RANK"]), size) if size > 1 else None
+    return ProcessRank(int(env["RANK"]), size) if size > 1 else None
 
 
 def first_node(nodes: str) -> str:

@@ -64,12 +64,12 @@ def evidence(*ran: Ran) -> Evidence:
 
 
 def effect(name: str, ran: list[Ran], **arguments: Any) -> Effect:
-    return statistics.measured(name, evidence(*ran), arguments)
+    return statistics.measure_effect(name, evidence(*ran), arguments)
 
 
 @functools.cache
-def bases(paper: str) -> config.Bases:
-    return config.Bases(PAPERS[paper], config.load_scale("quick"), {})
+def bases(paper: str) -> config.RunFactory:
+    return config.RunFactory(PAPERS[paper], config.load_scale("quick"), {})
 
 
 def make(series: Any = None, final: Any = None, *, paper: str = "acid", **settings: Any) -> Ran:
@@ -101,7 +101,7 @@ def claim_of(ran: list[Ran], parts: int = 1, **changes: Any) -> Claim:
 
 def judge(ran: list[Ran], **changes: Any) -> list[dict[str, Any]]:
     """Judge a claim made by `claim_of`, and return its parts."""
-    return claims.judged(claim_of(ran, **changes), evidence(*ran))
+    return claims.judge_claim(claim_of(ran, **changes), evidence(*ran))
 
 
 def losses(values: list[float], **settings: Any) -> list[Ran]:
@@ -496,19 +496,19 @@ def test_more_seeds_count_once_all_are_recorded() -> None:
     claim = replace(claim_of(ran), more_seeds=(3, 4))
     for missing, seeds in (({}, 5), ({9}, 3), ({6, 7, 8, 9}, 3)):
         there = [replace(one, status=None) if k in missing else one for k, one in enumerate(ran)]
-        (part,) = claims.judged(claim, evidence(*there))
+        (part,) = claims.judge_claim(claim, evidence(*there))
         assert (part["n"], part["verdict"]) == (seeds, SUPPORTED)
-    (part,) = claims.judged(claim, evidence(*(replace(one, status=None) for one in ran)))
+    (part,) = claims.judge_claim(claim, evidence(*(replace(one, status=None) for one in ran)))
     assert part["verdict"] == NOT_RUN
 
 
 def test_a_claim_is_the_sum_of_its_parts() -> None:
     """A claim's verdict is that of its worst part."""
-    assert claims.combined([SUPPORTED, SUPPORTED]) == SUPPORTED
-    assert claims.combined([SUPPORTED, INCONCLUSIVE]) == INCONCLUSIVE
-    assert claims.combined([SUPPORTED, NOT_RUN, INCONCLUSIVE]) == NOT_RUN
-    assert claims.combined([INCONCLUSIVE, NOT_RUN, NOT_SUPPORTED]) == NOT_SUPPORTED
-    assert claims.combined([NO_DIFFERENCE, SUPPORTED, INCONCLUSIVE]) == NO_DIFFERENCE
+    assert claims.combine_verdicts([SUPPORTED, SUPPORTED]) == SUPPORTED
+    assert claims.combine_verdicts([SUPPORTED, INCONCLUSIVE]) == INCONCLUSIVE
+    assert claims.combine_verdicts([SUPPORTED, NOT_RUN, INCONCLUSIVE]) == NOT_RUN
+    assert claims.combine_verdicts([INCONCLUSIVE, NOT_RUN, NOT_SUPPORTED]) == NOT_SUPPORTED
+    assert claims.combine_verdicts([NO_DIFFERENCE, SUPPORTED, INCONCLUSIVE]) == NO_DIFFERENCE
 
 
 def test_where_one_part_can_decide_its_chance_is_corrected() -> None:
@@ -517,7 +517,7 @@ def test_where_one_part_can_decide_its_chance_is_corrected() -> None:
     All parts must hold to support a claim, so the p-values for holding are not corrected.
     """
     worse = pairs((1.0, 1.13), (1.0, 1.28), (1.0, 1.2))  # p = 0.018 for failing
-    one, two = (claims.judged(claim_of(worse, parts=count), evidence(*worse)) for count in (1, 2))
+    one, two = (claims.judge_claim(claim_of(worse, parts=count), evidence(*worse)) for count in (1, 2))
     assert [part["verdict"] for part in (*one, *two)] == [NOT_SUPPORTED, INCONCLUSIVE, INCONCLUSIVE]
     assert ["Holm" in part["reason"] for part in (*one, *two)] == [False, True, True]
     assert len({part["p"] for part in (*one, *two)}) == 1
@@ -538,7 +538,7 @@ def test_a_limit_decides_nothing() -> None:
     assert list(rows["verdict"]) == [NOT_SUPPORTED, SUPPORTED]
     assert set(rows["claim_verdict"]) == {SUPPORTED}
     [parts] = claims.by_claim(rows)
-    assert claims.deciding(parts)["part"] == name
+    assert claims.deciding_part(parts)["part"] == name
     table = claims.as_table(rows)
     assert table.rows[-1][1] == "· limit: another net"
 
@@ -603,7 +603,7 @@ def test_rows_have_the_columns_that_others_read(tmp_path: Path) -> None:
         "printed_pairs", "printed_hold", "printed_verdict", "printed_note", "printed_refusal", "claim_printed_verdict",
     ]  # fmt: skip
     assert list(rows["part"]) == ["ratio", "rise"]
-    assert set(rows["claim_verdict"]) == {claims.combined(rows["verdict"])}
+    assert set(rows["claim_verdict"]) == {claims.combine_verdicts(rows["verdict"])}
     assert set(rows["conditions"]) == {"On the ring. Settings: workers 64; optim.lr 0.02."}
     assert set(rows["n"]) == {2}
     assert claims.as_table(rows).notes[0].count("All parts must hold.") == 1

@@ -44,7 +44,7 @@ def test_a_run_belongs_to_the_first_cell_that_fits() -> None:
 
     Where a method lists several values of a setting, any of them fits.
     """
-    cells = lr_sweep.cells(OWN, {})
+    cells = lr_sweep.list_cells(OWN, {})
     assert [cell.name for cell in cells] == ["conv/fast", "conv/slow", "mlp/fast", "mlp/slow", "mlp/plain"]
     first = {
         "conv/fast": {"model.name": "conv", "method": "baseline", "rate": 4.0, "optim.epochs": 9.0},
@@ -62,10 +62,10 @@ def test_a_run_belongs_to_the_first_cell_that_fits() -> None:
 
 def test_what_was_tried_beyond_the_grid_belongs_to_it() -> None:
     """The next sweep trains such a rate. An unknown training setup raises an error."""
-    cell = lr_sweep.cells(OWN, {"conv/fast": {"lr": 0.1, "settled": False, "grid": {0.1: 70.0, 1.0: None}}})[0]
+    cell = lr_sweep.list_cells(OWN, {"conv/fast": {"lr": 0.1, "settled": False, "grid": {0.1: 70.0, 1.0: None}}})[0]
     assert cell.rates == (0.01, 0.1, 1.0)
     with pytest.raises(SettingError, match="regime = 'deep'"):
-        lr_sweep.cells(replace(OWN, pilot=PilotSettings({"deep": {}}, methods=METHODS)), {})
+        lr_sweep.list_cells(replace(OWN, pilot=PilotSettings({"deep": {}}, methods=METHODS)), {})
 
 
 def test_a_grid_is_planned_in_every_regime() -> None:
@@ -93,7 +93,7 @@ def choose(*accuracies: tuple[float | None, float | None]) -> dict[str, Any]:
     rates = tuple(10.0 ** (k - 2) for k in range(len(accuracies)))
     names = [f"{k}-{seed}" for k in range(len(rates)) for seed in (0, 1)]
     values = dict(zip(names, (value for pair in accuracies for value in pair), strict=True))
-    return choosing.chosen(Cell("cell", {}, {}, rates, None), names, frames(values))
+    return choosing.choose_rate(Cell("cell", {}, {}, rates, None), names, frames(values))
 
 
 def test_the_best_mean_is_chosen() -> None:
@@ -125,7 +125,7 @@ def test_what_is_missing_leaves_it_open() -> None:
     assert (part["lr"], part["settled"]) == (0.1, False)
     none = choose((None, None), (0.9, None))
     assert (none["lr"], none["settled"]) == (None, False)
-    text = choosing.report({"acid": {"mlp/slow": part, "mlp/fast": choose((0.1, 0.1), (0.2, 0.2), (0.1, 0.1))}})
+    text = choosing.format_choices({"acid": {"mlp/slow": part, "mlp/fast": choose((0.1, 0.1), (0.2, 0.2), (0.1, 0.1))}})
     assert text.endswith("run the pilot again): acid/mlp/slow")
     assert text.count("not settled") == 1
 
@@ -133,10 +133,10 @@ def test_what_is_missing_leaves_it_open() -> None:
 def test_what_was_settled_stays_without_its_runs() -> None:
     """A choice is kept if only some of its runs are recorded, as on another disk, and made again if all are."""
     names, accuracies = ["a", "b", "c"], {"a": 0.5, "b": 0.9, "c": 0.6}
-    known = choosing.chosen(Cell("cell", {}, {}, (0.01, 0.1, 1.0), None), names, frames(accuracies))
+    known = choosing.choose_rate(Cell("cell", {}, {}, (0.01, 0.1, 1.0), None), names, frames(accuracies))
     cell = Cell("cell", {}, {}, (0.01, 0.1, 1.0), build(Choice, known))
-    assert choosing.renewed(cell, names, frames({"a": 0.5})) == known
-    assert choosing.renewed(cell, names, frames(accuracies | {"c": 0.95}))["lr"] == 1.0
+    assert choosing.renew_choice(cell, names, frames({"a": 0.5})) == known
+    assert choosing.renew_choice(cell, names, frames(accuracies | {"c": 0.95}))["lr"] == 1.0
 
 
 @pytest.fixture

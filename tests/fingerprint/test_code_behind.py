@@ -11,7 +11,7 @@ import torch
 from unlocked import fingerprint
 from unlocked.papers import PAPERS
 from unlocked.planning import config
-from unlocked.training.runner import data_key, load_data, training_of
+from unlocked.training.runner import build_training, data_key, load_data
 
 PASSIVE = ("unlocked.vision.data.registry.Description",)  # only stores what a registration passes to it
 ROOT = Path(fingerprint.__file__).parent
@@ -61,13 +61,13 @@ def executed(action):
 @pytest.mark.parametrize(("paper", "settings"), RUNS.values(), ids=RUNS)
 def test_what_a_training_executes_is_behind_its_fingerprint(paper, settings):
     """A change of code that the fingerprint does not find by reading the source would change results unnoticed."""
-    base = config.Bases(PAPERS[paper], config.load_scale("quick"), {"wandb": "disabled"})
+    base = config.RunFactory(PAPERS[paper], config.load_scale("quick"), {"wandb": "disabled"})
     small = {} if "study" in settings else SMALL[paper]
     run = base.run({**small, **settings})
 
     def train():
         torch.manual_seed(0)
-        training = training_of(run, load_data(data_key(run)))
+        training = build_training(run, load_data(data_key(run)))
         training.measure(0)
         for span in range(training.spans):
             for done, _ in enumerate(training.advance(span, 0)):

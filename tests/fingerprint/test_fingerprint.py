@@ -158,8 +158,8 @@ def test_a_record_outlives_a_declaration(monkeypatch):
     monkeypatch.setattr(fingerprint, "same_results", lambda: declared | {part: "0" * 16})
     today = Acid(seed=7)
     assert today.code != made["code"]
-    assert history.agrees(made, today)
-    assert not history.agrees(made | {"commit": "another"}, today)
+    assert history.gives_same_results(made, today)
+    assert not history.gives_same_results(made | {"commit": "another"}, today)
 
 
 def test_a_new_kind_of_run_makes_nothing_stale(tmp_path, monkeypatch):
@@ -168,7 +168,7 @@ def test_a_new_kind_of_run_makes_nothing_stale(tmp_path, monkeypatch):
     without = {str(package / "papers" / "acid"): ["sharpness.py"]}
     shutil.copytree(package, tmp_path / "unlocked", ignore=lambda folder, _: without.get(folder, []))
     monkeypatch.setattr(history, "code_at", lambda _: Code(tmp_path / "unlocked"))
-    assert not diff.since("then", {"new": SharpnessAcid(), "old": Acid()}).runs
+    assert not diff.find_stale("then", {"new": SharpnessAcid(), "old": Acid()}).runs
 
 
 def test_the_table_of_declared_results_is_whole():

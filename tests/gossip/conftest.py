@@ -10,13 +10,13 @@ import torch
 
 from unlocked.gossip.distributed import async_gossip  # must be imported before a process group exists
 from unlocked.gossip.workers import Streams
-from unlocked.training.runner import training_of
+from unlocked.training.runner import build_training
 
 
 @pytest.fixture(scope="session")
 def train_of(data_of: Callable[..., Any]) -> Callable[..., Any]:
     """Return a function that loads the data of a run and builds its training."""
-    return lambda run: training_of(run, data_of(run))
+    return lambda run: build_training(run, data_of(run))
 
 
 @pytest.fixture(scope="module")

@@ -162,7 +162,7 @@ def alive(gossip: AsyncGossip) -> bool:
     return any(thread.is_alive() for thread in gossip._averaging.threads)
 
 
-class Recorded(async_gossip.Worker):
+class Recorded(async_gossip.ModelVectors):
     """A `Worker` that records its events for `replay`, each as kind, time and value.
 
     The value of a gradient is the negated step of the optimiser. An averaging is recorded at a moment at which it could
@@ -206,7 +206,7 @@ def record(rank: int, lockstep: bool, dtype: torch.dtype, steps: int = 40) -> di
     def clock() -> float:
         return now + (0.1 if rank == 0 or threading.current_thread() is not threading.main_thread() else 0.0)
 
-    patches: list[Any] = [mock.patch.object(async_gossip, "Worker", Recorded)]
+    patches: list[Any] = [mock.patch.object(async_gossip, "ModelVectors", Recorded)]
     if lockstep:
         patches += [mock.patch("time.perf_counter", clock)]
         debts = itertools.repeat(1 - rank)

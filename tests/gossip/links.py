@@ -16,7 +16,7 @@ import torch
 from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.exchange import Memory
-from unlocked.gossip.distributed.parameters import Worker
+from unlocked.gossip.distributed.parameters import ModelVectors
 from unlocked.gossip.distributed.wire import admit, hang_up, start_thread
 from unlocked.gossip.momentum import Constants
 
@@ -83,7 +83,7 @@ class Hosts:
         options = {"rate": 2.0, "seed": 0, "key": b"key", "timeout": PATIENCE, "paced": False} | options
         constants = Constants.accelerated(*topology.chi(graph, options["rate"])) if momentum else Constants.baseline()
         self.workers = [
-            Averaging(Worker([starts[0 if equal else k].clone()], constants), graph, k, **options)
+            Averaging(ModelVectors([starts[0 if equal else k].clone()], constants), graph, k, **options)
             for k in range(len(graph))
         ]
         ports = [worker.connect("127.0.0.1") for worker in self.workers]

@@ -11,7 +11,7 @@ import torch
 from gossiping import run
 
 from unlocked.gossip import AsyncGossip
-from unlocked.gossip.distributed.parameters import Worker
+from unlocked.gossip.distributed.parameters import ModelVectors
 from unlocked.gossip.momentum import Constants
 
 
@@ -61,7 +61,7 @@ def test_workers_unfreeze_a_weight_at_different_times(tmp_path: Path, far: bool)
 def test_what_a_narrow_weight_cannot_hold_stays_in_x(constants: Constants) -> None:
     """Averagings too small for bfloat16 add up until the model shows them, so the workers' sum loses nothing."""
     narrow, wide = torch.ones(2, dtype=torch.bfloat16), torch.ones(2)
-    worker = Worker([narrow, wide], constants)
+    worker = ModelVectors([narrow, wide], constants)
     for _ in range(64):
         worker.average(torch.zeros(4), torch.full((4,), 2**-10))
         for _ in range(2):

@@ -27,8 +27,8 @@ from torch import nn
 from unlocked.errors import SettingError
 from unlocked.gossip import AsyncGossip, topology
 from unlocked.gossip.distributed import server
-from unlocked.gossip.distributed.parameters import Worker, trained
-from unlocked.gossip.distributed.wire import introduced, start_thread
+from unlocked.gossip.distributed.parameters import ModelVectors, trained
+from unlocked.gossip.distributed.wire import handshake, start_thread
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.reference import replay
 
@@ -297,7 +297,7 @@ def test_who_reads_nothing_keeps_nobody_waiting() -> None:
     for rank in range(2):
         here, there = socket.socketpair()
         start_thread(service.welcome, there)
-        channels.append(introduced(here, b"key", rank, server=False)[0])
+        channels.append(handshake(here, b"key", rank, server=False)[0])
         here.settimeout(20)
     with service.changed:
         assert service.changed.wait_for(lambda: len(service.here) == 2, 20)
@@ -312,7 +312,7 @@ def test_the_model_keeps_its_memory() -> None:
     """The model's parameters keep their memory, values and strides, and are updated in place when x changes."""
     model, like = network(0), network(0)
     memory = [p.data_ptr() for p in model.parameters()]
-    worker = Worker(list(model.parameters()), Constants.baseline())
+    worker = ModelVectors(list(model.parameters()), Constants.baseline())
     worker.show()
     for mine, before, where in zip(model.parameters(), like.parameters(), memory, strict=True):
         assert (mine.data_ptr(), mine.stride()) == (where, before.stride())

@@ -7,7 +7,7 @@ import torch
 
 from gossip.test_steps import ACID, CHANGES, backward, flat, network
 from unlocked.gossip import AsyncGossip
-from unlocked.gossip.distributed.parameters import Worker
+from unlocked.gossip.distributed.parameters import ModelVectors
 
 
 @pytest.mark.usefixtures("alone")
@@ -37,7 +37,7 @@ def test_a_step_that_a_scaler_skips_is_not_made(infinite: int) -> None:
 def test_weights_that_come_back_are_the_old_ones(change: str, era: int) -> None:
     """Between two averagings, a model may be evaluated with other weights, however far training has moved it."""
     model = network()
-    worker = Worker([*model.parameters()], ACID)
+    worker = ModelVectors([*model.parameters()], ACID)
     for _ in range(2):
         model[0].weight.data.mul_(3)  # as many steps of an optimiser would
         worker.go_on(by_hand=False)

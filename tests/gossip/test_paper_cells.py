@@ -11,7 +11,7 @@ from trainings import advance_all
 
 from unlocked.papers.acid.paper import kind_of
 from unlocked.settings import build, nest
-from unlocked.training.runner import training_of
+from unlocked.training.runner import build_training
 from unlocked.vision.data import Dataset, Split
 
 pytestmark = pytest.mark.slow
@@ -52,7 +52,7 @@ def noise(name: str, size: int) -> Dataset:
 def metrics_of(data: Dataset, settings: dict[str, Any], gradients: int) -> dict[str, Any]:
     """Train a run with the paper's settings and return its metrics, after checks that every such run must pass."""
     run = build(kind_of(settings), nest(FEW | settings))
-    training: Any = training_of(run, data)
+    training: Any = build_training(run, data)
     advance_all(training)
     metrics, counts = training.measure(training.spans).metrics, training.counts()
     assert counts["gradients"] == gradients

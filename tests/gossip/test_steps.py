@@ -16,7 +16,7 @@ from torch import nn
 from unlocked.errors import SettingError
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.distributed import parameters
-from unlocked.gossip.distributed.parameters import Worker
+from unlocked.gossip.distributed.parameters import ModelVectors
 from unlocked.gossip.distributed.steps import module_of
 from unlocked.gossip.momentum import Constants
 
@@ -95,7 +95,7 @@ def test_alone_all_is_as_without_gossip(kind: str) -> None:
 def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
     """x and x̃ move by the same amount as the model, also if an averaging has changed x in the meantime."""
     model = network()
-    worker = Worker([*model.parameters()], constants)
+    worker = ModelVectors([*model.parameters()], constants)
     sent = worker.x.clone()
     worker.average(sent, sent + 0.5)
     x, x_tilde, before = worker.x.clone(), worker.x_tilde.clone(), flat(model)
@@ -119,7 +119,7 @@ def test_long_vectors_give_the_same_bits(monkeypatch: pytest.MonkeyPatch, shared
         torch.manual_seed(0)
         weights = [torch.randn(3, 5).t(), torch.empty(0), torch.randn(()), torch.randn(4, 6)]
         weights += [weights[0].t()] * shared
-        worker = Worker(weights, ACID)
+        worker = ModelVectors(weights, ACID)
         assert bool(worker._flats()) == (cached == 7 and not shared)
         for span in (slice(10, 20), slice(30, len(worker.x))):
             worker.shift(span, *torch.randn(2, span.stop - span.start))
@@ -137,7 +137,7 @@ def test_replaced_weights_are_an_era(monkeypatch: pytest.MonkeyPatch) -> None:
     A loop that changes its model at every step begins only one.
     """
     model = network()
-    worker = Worker([*model.parameters()], ACID)
+    worker = ModelVectors([*model.parameters()], ACID)
     eras = []
     for change in ("nothing", "clipped", "clipped", "a checkpoint", "nothing", "a checkpoint"):
         CHANGES[change](model)
@@ -155,8 +155,8 @@ def test_a_diverged_worker_spoils_nobody_and_can_start_anew() -> None:
     After the worker has loaded a checkpoint, its x and x̃ are exactly the checkpoint's weights.
     """
     model, good = network(), network().state_dict()
-    worker = Worker([*model.parameters()], ACID)
-    peer = Worker([*network().parameters()], ACID)
+    worker = ModelVectors([*model.parameters()], ACID)
+    peer = ModelVectors([*network().parameters()], ACID)
     model[0].weight.detach().fill_(math.nan)
     worker.step()
     sent, back = worker.x.clone(), torch.empty_like(worker.x)
@@ -275,7 +275,7 @@ def test_new_parameters_are_followed(kind: str) -> None:
 
 def test_growing_keeps_the_vectors() -> None:
     old, new = torch.ones(2), torch.full((1,), 5.0)
-    worker = Worker([old], ACID)
+    worker = ModelVectors([old], ACID)
     worker.average(torch.zeros(2), torch.ones(2))
     worker.grow([new, old])
     assert (worker.x.tolist(), worker.x_tilde.tolist()) == ([5.0, 1.5, 1.5], [5.0, 2.0, 2.0])

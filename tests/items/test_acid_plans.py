@@ -167,4 +167,4 @@ def test_added_values_go_to_the_table_with_their_labels(tmp_path, monkeypatch):
     lines = [",".join(published.COLUMNS), *(f"{place},1,,a source,yes" for place in tables)]
     (tmp_path / "acid.csv").write_text("\n".join(lines), encoding="utf-8")
     monkeypatch.setattr(published, "FOLDER", tmp_path)
-    assert [value["item"] for value in published.of_paper("acid")] == list(tables.values())
+    assert [value["item"] for value in published.read_user_values("acid")] == list(tables.values())

@@ -15,7 +15,7 @@ from unlocked.items.frames import Frames
 from unlocked.planning import published
 from unlocked.planning.config import SCALES
 from unlocked.planning.plan import Plan
-from unlocked.report.build import context, made
+from unlocked.report.build import context, draw_item
 from unlocked.settings import flatten
 
 COUNTS = {"acid": (6, 7), "forward_gradient": (12, 9)}  # tables and figures
@@ -149,7 +149,7 @@ def test_a_run_stands_beside_the_value_of_its_cell(name):
     """If every run ends at its cell's published value, each of our columns equals its neighbour."""
     plan = plan_of("paper")
     values = {run: float(cell.value) / 100 for cell in plan.item(name).cells for run in cell.runs}
-    table = made(plan.item(name), context_with(plan, name, lambda run: values[run.id]))
+    table = draw_item(plan.item(name), context_with(plan, name, lambda run: values[run.id]))
     pairs = [(row[k], row[k + 1]) for row in table.rows for k in range(1, len(row), 2)]
     assert table.published == (False, *[False, True] * (len(table.columns) // 2))
     assert all(ours.partition(" ")[0] == theirs.partition(" ")[0] for ours, theirs in pairs)
@@ -159,7 +159,7 @@ def test_a_run_stands_beside_the_value_of_its_cell(name):
 
 def test_published_values_do_not_pass_for_ours():
     plan, name = plan_of("quick"), "forward_gradient_table_3"
-    table = made(plan.item(name), context_with(plan, name, lambda run: 0.5 + run.seed / 10))
+    table = draw_item(plan.item(name), context_with(plan, name, lambda run: 0.5 + run.seed / 10))
     cells = pd.DataFrame(table.rows, columns=table.columns).set_index(table.columns[0])
     columns = [f"CIFAR-10 (ours: scikit-learn digits), weights, {whose}" for whose in ("ours", "published")]
     assert cells.loc["local guess, cnn", columns].tolist() == ["55.0 ± 7.1", "92.0 ± 0.3"]
@@ -176,7 +176,7 @@ def test_published_values_do_not_pass_for_ours():
         "source": "S",
         "checked": "yes",
     }
-    changed = published.beside(table, [own])
+    changed = published.add_published(table, [own])
     assert changed.columns == table.columns
     assert [cell for row, old in zip(changed.rows, table.rows, strict=True) for cell in row if cell not in old] == ["1"]
 

@@ -47,7 +47,7 @@ def nets() -> Iterator[tuple]:
     from unlocked.vision.networks import IN_BLOCKS
 
     data, scale = SimpleNamespace(classes=10, channels=3, size=SIZE), config.load_scale("quick")
-    acid, forward = (config.Bases(PAPERS[paper], scale, {}) for paper in ("acid", "forward_gradient"))
+    acid, forward = (config.RunFactory(PAPERS[paper], scale, {}) for paper in ("acid", "forward_gradient"))
     for width in WIDTHS:
         for name in ("conv", "resnet18", "resnet50"):
             yield f"{name} {width}", common.build_model(acid.run({"model.name": name, "model.width": width}), data)

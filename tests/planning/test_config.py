@@ -38,7 +38,7 @@ def test_later_places_win(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
     training.write_text("optim: {momentum: 0.1, lr: 0.2, epochs: 3, batch_size: 16}\ndata: {name: digits}\n")
     scale.write_text("acid: {training: {optim: {lr: 0.3, epochs: 4, batch_size: 17}}}\n")
     overrides = ["acid.training.optim.epochs=5", "acid.training.optim.batch_size=18"]
-    bases = config.Bases(PAPERS["acid"], config.load_scale("mine", overrides), {"threads": 3})
+    bases = config.RunFactory(PAPERS["acid"], config.load_scale("mine", overrides), {"threads": 3})
     run: Any = bases.run({"optim.batch_size": 19, "workers": 4})
     assert run.optim.weight_decay == 5e-4  # the default
     assert (run.optim.momentum, run.optim.lr, run.optim.epochs, run.optim.batch_size) == (0.1, 0.3, 5, 19)

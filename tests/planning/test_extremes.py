@@ -161,7 +161,7 @@ def test_any_settings_are_a_run_with_its_cost_or_one_line(asked: dict[str, Any])
         assert Path(run.id).name == run.id
         assert len(run.id) < 200
         assert config.run_from(yaml.safe_load(yaml.safe_dump(run.settings()))).hash == run.hash
-        cost, job = run.estimate(), resources.of_job([run])
+        cost, job = run.estimate(), resources.estimate_job([run])
         assert 0 <= cost.seconds < math.inf
         assert job.mem_mb > cost.memory_mb > 0
         resources.refuse_excess(run, run.processes)

@@ -82,7 +82,7 @@ def test_every_kind_of_run_has_a_case():
 def test_a_run_on_the_second_gpu(paper, settings, tiny_run, results, monkeypatch):
     """It is stopped, continues from its checkpoint, and uses no other GPU. A run without a network uses none."""
     run = tiny_run(settings | SECOND) if paper == "acid" else tiny(**settings | SECOND)
-    monkeypatch.setattr(loop, "STEPS_PER_LOOK", 1)
+    monkeypatch.setattr(loop, "STEPS_PER_CHECK", 1)
     with pretended_gpus() as used:
         runner.check_machine(run)
         data = runner.load_data(runner.data_key(run))
@@ -161,7 +161,7 @@ def test_only_the_chosen_gpu_counts(old_and_new, tiny_run):
 def test_doctor_measures_on_a_gpu_that_works(old_and_new):
     old_and_new.setattr(doctor, "SCALES", ())
     old_and_new.setattr(doctor, "gradient_seconds", lambda *_: 1e-3)
-    assert doctor.examined(Path("data"), Path("results"))["device"] == "cuda:1"
+    assert doctor.build_report(Path("data"), Path("results"))["device"] == "cuda:1"
     assert "GPU 0 has compute capability 7.0" in said_by_doctor()
 
 

@@ -30,8 +30,8 @@ def write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Write:
 @pytest.mark.parametrize("paper", PAPERS)
 def test_the_files_of_the_project_can_be_read(paper: str) -> None:
     assert (published.FOLDER / f"{paper}.csv").is_file()
-    assert all(value["source"] for value in published.of_paper(paper))
-    assert published.of_paper("claims") == []
+    assert all(value["source"] for value in published.read_user_values(paper))
+    assert published.read_user_values("claims") == []
 
 
 BAD = {
@@ -52,7 +52,7 @@ def test_a_value_that_cannot_stand_is_refused(write: Write, line: str, words: li
     """An invalid value gives a one-line error with file, line number and reason; the workflow stops before training."""
     write(GOOD, line)
     with pytest.raises(DataError) as caught:
-        published.of_paper("acid")
+        published.read_user_values("acid")
     assert "\n" not in str(caught.value)
     assert all(word in str(caught.value) for word in ["acid.csv, line 3", *words])
     with pytest.raises(SystemExit, match=r"^unlocked: .*acid.csv, line 3"):
@@ -65,7 +65,7 @@ def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> No
     Their digest is the same as well, so that no table is made again.
     """
     write(GOOD)
-    values, digest = published.of_paper("acid"), published.digest("acid", "table_4")
+    values, digest = published.read_user_values("acid"), published.digest("acid", "table_4")
     assert [value["value"] for value in values] == ["94.50"]
     lines = [
         "Accuracies;;;;;;;",
@@ -76,7 +76,7 @@ def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> No
     for encoding, separator in (("utf-8-sig", ";"), ("utf-16", "\t")):
         text = "\r\n".join(lines).replace(";", separator)
         (tmp_path / "acid.csv").write_bytes(text.encode(encoding))
-        assert published.of_paper("acid") == values
+        assert published.read_user_values("acid") == values
         assert published.digest("acid", "table_4") == digest
 
 
@@ -94,7 +94,7 @@ def test_a_file_that_may_mean_two_things_is_refused(
     monkeypatch.setattr(published, "FOLDER", tmp_path)
     (tmp_path / "acid.csv").write_bytes(content if isinstance(content, bytes) else content.encode())
     with pytest.raises(DataError, match=says) as caught:
-        published.of_paper("acid")
+        published.read_user_values("acid")
     assert "\n" not in str(caught.value)
 
 
@@ -113,10 +113,10 @@ def test_published_values_stand_beside_ours(write: Write) -> None:
     have no cell in the table at this scale, are only counted in a note.
     """
     write("table_5,AR-SGD,n = 16,70,,p. 9,yes")
-    assert published.beside(TABLE, published.of_item("acid", "table_4")) == TABLE
+    assert published.add_published(TABLE, published.select_user_values("acid", "table_4")) == TABLE
     unchecked, absent = "table_4,AR-SGD,n = 16,94.5,,p. 7,no", "table_4,AR-SGD,n = 64,94.1,,p. 7,yes"
     write(GOOD, "table_5,AR-SGD,n = 16,70,,p. 9,yes", unchecked, absent)
-    shown = published.beside(TABLE, published.of_item("acid", "table_4"))
+    shown = published.add_published(TABLE, published.select_user_values("acid", "table_4"))
     assert shown.columns == ("accuracy", "n = 4", "n = 4, published", "n = 16")
     assert shown.numeric == (False, True, True, True)
     assert [row[2] for row in shown.rows] == ["94.50 ± 0.1", "–"]

@@ -10,7 +10,7 @@ import pytest
 from unlocked.errors import SettingError
 from unlocked.planning import resources
 from unlocked.planning.plan import Plan
-from unlocked.planning.resources import of_job
+from unlocked.planning.resources import estimate_job
 from unlocked.training import runner
 
 
@@ -18,7 +18,7 @@ def test_a_job_asks_for_more_than_its_estimate(tiny_run: Any) -> None:
     """A job requests memory for its largest run and time for all its runs, both with a margin, and more on a retry."""
     runs = [tiny_run(), tiny_run(workers=64)]
     costs = [run.estimate() for run in runs]
-    first, second = of_job(runs), of_job(runs, attempt=2)
+    first, second = estimate_job(runs), estimate_job(runs, attempt=2)
     assert first.mem_mb > resources.MEMORY_MARGIN * max(cost.memory_mb for cost in costs)
     assert first.runtime * 60 > resources.TIME_MARGIN * sum(cost.seconds for cost in costs)
     assert (second.runtime, second.mem_mb > first.mem_mb) == (2 * first.runtime, True)
@@ -121,14 +121,14 @@ def test_the_memory_of_a_job_is_its_limit(tmp_path: Path, monkeypatch: pytest.Mo
 def test_cores_and_gpus(tiny_run: Any, runtime: dict[str, Any], processes: bool, asked: tuple[int, ...]) -> None:
     """A job requests a core per thread of each process, and GPUs if one of its runs uses them."""
     other = {"engine": "processes", "workers": 8} if processes else {}
-    job = of_job([tiny_run({**runtime, **other})])
+    job = estimate_job([tiny_run({**runtime, **other})])
     assert (job.threads, job.gpu, job.tasks, job.task_gpus) == asked
-    assert not processes or job.mem_mb > of_job([tiny_run(workers=8)]).mem_mb
+    assert not processes or job.mem_mb > estimate_job([tiny_run(workers=8)]).mem_mb
 
 
 @pytest.mark.parametrize("study", ["averaging", "quadratic"])
 def test_runs_without_a_network_ask_for_no_gpu(tiny_run: Any, study: str) -> None:
-    job = of_job([tiny_run({"study": study, "runtime.device": "cuda"})])
+    job = estimate_job([tiny_run({"study": study, "runtime.device": "cuda"})])
     assert (job.gpu, job.task_gpus) == (0, 0)
 
 

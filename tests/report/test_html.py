@@ -128,10 +128,16 @@ def test_a_claim_that_ran_in_part_shows_what_ran() -> None:
     """Limits do not count. A claim of which nothing else ran stays "not run"."""
     part = {"verdict": "not run", "claim_verdict": "not run", "limit": False}
     ran = part | {"verdict": "supported"}
-    assert claims.so_far([part, ran | {"limit": True}, ran]) == ran | {"claim_verdict": "supported", "in_part": True}
-    assert claims.so_far([part, ran | {"limit": True}]) == part
+    assert claims.describe_so_far([part, ran | {"limit": True}, ran]) == ran | {
+        "claim_verdict": "supported",
+        "in_part": True,
+    }
+    assert claims.describe_so_far([part, ran | {"limit": True}]) == part
     open_one = part | {"verdict": "inconclusive"}
-    assert claims.so_far([part, ran, open_one]) == open_one | {"claim_verdict": "inconclusive", "in_part": True}
+    assert claims.describe_so_far([part, ran, open_one]) == open_one | {
+        "claim_verdict": "inconclusive",
+        "in_part": True,
+    }
 
 
 def test_claims_name_the_seeds_of_their_runs(sources: Sources) -> None:

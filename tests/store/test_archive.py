@@ -24,22 +24,22 @@ def packed(tiny_run, results):
 
 def test_records_are_the_same_on_a_new_disk(packed, tmp_path):
     runs, records, path = packed
-    assert archive.take_up(path, tmp_path, runs) == [*runs]
+    assert archive.restore_records(path, tmp_path, runs) == [*runs]
     for one in records:
         again = record.load(record.folder_of(tmp_path, runs[one.folder.name]))
         assert_same_record(again, one)
         assert again.run == one.run
         assert again.summary["provenance"] == one.summary["provenance"]
-        assert record.current(again.folder, again.run)
+        assert record.matches_run(again.folder, again.run)
 
 
 def test_only_what_is_wanted_and_missing_is_made(packed, tmp_path):
     runs, _, path = packed
     first, second = runs
-    assert archive.take_up(path, tmp_path, {first: runs[first]}) == [first]
-    assert archive.take_up(path, tmp_path, runs) == [second]
-    assert archive.take_up(path, tmp_path, runs) == []
-    assert archive.take_up(tmp_path / "none.zip", tmp_path / "new", runs) == []
+    assert archive.restore_records(path, tmp_path, {first: runs[first]}) == [first]
+    assert archive.restore_records(path, tmp_path, runs) == [second]
+    assert archive.restore_records(path, tmp_path, runs) == []
+    assert archive.restore_records(tmp_path / "none.zip", tmp_path / "new", runs) == []
 
 
 def test_the_same_records_give_the_same_bytes(packed, tmp_path):
@@ -52,7 +52,7 @@ def test_the_folder_and_account_of_the_author_are_not_passed_on(packed, tmp_path
     passed_on = replace(one.run.runtime, threads=3)
     own = replace(passed_on, data_root="/scratch/images", wandb_entity="lab", wandb_project="draft")
     path = archive.pack([replace(one, run=replace(one.run, runtime=own))], tmp_path / "own.zip")
-    archive.take_up(path, tmp_path, runs)
+    archive.restore_records(path, tmp_path, runs)
     assert record.load(record.folder_of(tmp_path, one.run)).run.runtime == passed_on
 
 
@@ -65,11 +65,11 @@ def test_a_file_that_cannot_be_read_is_named(packed, tmp_path):
     runs, _, path = packed
     (tmp_path / "runs.zip").write_bytes(path.read_bytes()[:-100])
     with pytest.raises(DataError, match=r"runs.zip: cannot be read"):
-        archive.take_up(tmp_path / "runs.zip", tmp_path, runs)
-    with zipfile.ZipFile(tmp_path / "later.zip", "w") as archive:
-        archive.writestr(archive.SETTINGS, '{"format": 99}')
+        archive.restore_records(tmp_path / "runs.zip", tmp_path, runs)
+    with zipfile.ZipFile(tmp_path / "later.zip", "w") as later:
+        later.writestr(archive.SETTINGS, '{"format": 99}')
     with pytest.raises(DataError, match="format 99, of a later version"):
-        archive.take_up(tmp_path / "later.zip", tmp_path, runs)
+        archive.restore_records(tmp_path / "later.zip", tmp_path, runs)
 
 
 def test_no_record_makes_an_empty_file(tmp_path):

@@ -26,7 +26,7 @@ FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
 @pytest.fixture(autouse=True)
 def code(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat today's code as equivalent to commit `formats.LATER`, which records of 0.1.0 are compared with."""
-    monkeypatch.setattr(history, "agrees", lambda made, run: made["commit"] == migrations.LATER)
+    monkeypatch.setattr(history, "gives_same_results", lambda made, run: made["commit"] == migrations.LATER)
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: f"{folder.parts[-5]}-{folder.name}")
@@ -41,7 +41,7 @@ def test_records_open(folder: Path) -> None:
     assert one.run_id == one.run.id
     home = record.folder_of(folder.parents[2], one.run)
     assert record.load(home).summary == one.summary
-    assert record.current(home, one.run)
+    assert record.matches_run(home, one.run)
 
 
 def test_nothing_is_trained_again(tmp_path: Path) -> None:
@@ -97,7 +97,7 @@ def test_a_checkpoint_goes_on(
     """
     for release, resumed, words in (("844e00d", 1, "continues from its checkpoint"), ("0.1.0", 0, "only 0.1.0 can")):
         results = shutil.copytree(STORED / release / "results", tmp_path / release)
-        monkeypatch.setattr(history, "agrees", lambda made, run: made["code"] == "833a729d0c4db39f")
+        monkeypatch.setattr(history, "gives_same_results", lambda made, run: made["code"] == "833a729d0c4db39f")
         settings = {"study": "quadratic", "workers": 4, "quadratic.dimension": 5, "quadratic.horizon": 25}
         run = config.run_from({"paper": "acid", **settings, "evaluation.points": 4, "runtime.wandb": "disabled"})
         assert runner.train([run], results) == [run.id]
@@ -108,9 +108,9 @@ def test_a_checkpoint_goes_on(
 def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
     """A record of a later version gives a one-line error; it is not treated as damaged, which would repeat the run."""
     folder = shutil.copytree(FOLDERS[-1], tmp_path / FOLDERS[-1].name)
-    run, summary = record.load(folder).run, integrity.summary_of(folder)
+    run, summary = record.load(folder).run, integrity.read_summary(folder)
     (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.FORMAT + 1}))
-    for use in (lambda: record.load(folder), lambda: record.current(folder, run)):
+    for use in (lambda: record.load(folder), lambda: record.matches_run(folder, run)):
         with pytest.raises(DataError, match=r"has format 3, and this version reads 1 to 2: update unlocked$"):
             use()
 

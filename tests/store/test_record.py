@@ -74,7 +74,7 @@ def test_round_trip(written: Path, run: Run) -> None:
     """Settings, history (with its types) and summary are read as they were written, from `<scale>/<paper>/<run id>`."""
     one = public.load(str(written))
     assert written.parts[-3:] == ("quick", "acid", run.id)
-    assert (one.run, one.summary) == (run, integrity.sealed(summary(run), written))
+    assert (one.run, one.summary) == (run, integrity.seal_summary(summary(run), written))
     pd.testing.assert_frame_equal(one.history, history().astype(record.HISTORY), check_dtype=False)
     types = {name: str(dtype) for name, dtype in one.history.dtypes.items()}
     assert types | {"metric": "string"} == record.HISTORY
@@ -100,14 +100,14 @@ def test_a_kill_while_a_record_is_replaced(written: Path, run: Run, old: str) ->
     The new record is complete in its partial folder, and is moved from there without its checkpoint. An old record that
     is half removed is not valid.
     """
-    shutil.copytree(written, record.partial(written))
-    (record.partial(written) / "checkpoint-0.pt").write_text("")
+    shutil.copytree(written, record.partial_folder(written))
+    (record.partial_folder(written) / "checkpoint-0.pt").write_text("")
     (written / "leftover").write_text("old")
     if old == "gone":
         shutil.rmtree(written)
     if old == "half removed":
         (written / "summary.json").unlink()
-        assert not record.current(written, run)
+        assert not record.matches_run(written, run)
     record.finish_replacing(written)
     assert [p.name for p in written.parent.iterdir()] == [written.name]
     assert sorted(p.name for p in written.iterdir()) == ["config.yaml", "history.parquet", "summary.json"]
@@ -132,7 +132,7 @@ def test_a_job_that_is_killed_when_its_record_is_there(run: Run, results: Path, 
         with (folder / "history.parquet").open("ab") as file:
             file.write(content)
         record.finish_replacing(folder)
-        assert record.current(folder, run) == whole
+        assert record.matches_run(folder, run) == whole
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ def edit_summary(folder: Path, *lost: str) -> None:
     values = json.loads((folder / "summary.json").read_text())
     values = {key: value for key, value in values.items() if key not in lost}
     if "digest" not in lost:
-        values["digest"] = integrity.digest_of_summary(values)
+        values["digest"] = integrity.hash_summary(values)
     (folder / "summary.json").write_text(json.dumps(values))
 
 
@@ -193,22 +193,22 @@ def test_a_damaged_record_is_one_line(written: Path, run: Run, how: str) -> None
     assert "\n" not in str(caught.value)
     assert str(written) in str(caught.value)
     if "summary" in how or how == "gone":
-        assert not record.current(written, run)
+        assert not record.matches_run(written, run)
 
 
 def test_a_record_from_before_there_were_digests_is_read(written: Path, run: Run) -> None:
     edit_summary(written, "files", "digest")
-    assert record.current(written, run)
+    assert record.matches_run(written, run)
     assert record.load(written).run == run
 
 
 def test_a_damaged_record_takes_no_other_ones_place(written: Path, run: Run) -> None:
     """A half-written record that a crash left in the partial folder does not replace a valid record."""
-    shutil.copytree(written, record.partial(written))
-    (record.partial(written) / "history.parquet").write_bytes(b"")
+    shutil.copytree(written, record.partial_folder(written))
+    (record.partial_folder(written) / "history.parquet").write_bytes(b"")
     record.finish_replacing(written)
-    assert record.current(written, run)
-    assert record.partial(written).exists()
+    assert record.matches_run(written, run)
+    assert record.partial_folder(written).exists()
 
 
 def test_a_record_is_on_disk_before_it_is_one(run: Run, results: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -217,8 +217,8 @@ def test_a_record_is_on_disk_before_it_is_one(run: Run, results: Path, monkeypat
     First the files are flushed to disk, then the summary's final name; only then is the checkpoint removed.
     """
     folder, order = record.folder_of(results, run), []
-    record.partial(folder).mkdir(parents=True)
-    checkpoint = record.partial(folder) / "checkpoint-0.pt"
+    record.partial_folder(folder).mkdir(parents=True)
+    checkpoint = record.partial_folder(folder) / "checkpoint-0.pt"
     checkpoint.write_text("")
 
     def flush(*paths: Path) -> None:
@@ -247,7 +247,7 @@ def test_an_unfinished_record_says_so(results: Path, run: Run) -> None:
     folder = record.folder_of(results, run)
     with pytest.raises(DataError, match="does not exist"):
         record.load(folder)
-    record.partial(folder).mkdir(parents=True)
+    record.partial_folder(folder).mkdir(parents=True)
     with pytest.raises(DataError, match="unfinished"):
         record.load(folder)
 
@@ -257,7 +257,7 @@ def test_load_all_is_a_flat_table(tiny_run: MakeRun, results: Path) -> None:
     assert public.load_all(results).empty
     runs = [tiny_run(seed=0), tiny_run(seed=1, rate=0.5), tiny_run(study="averaging")]
     folders = {run.id: write(run, results) for run in runs}
-    shutil.copytree(folders[runs[0].id], record.partial(folders[runs[0].id]))
+    shutil.copytree(folders[runs[0].id], record.partial_folder(folders[runs[0].id]))
     table = public.load_all(results).set_index("run_id")
     assert {name: Path(folder) for name, folder in table["folder"].items()} == folders
     assert table.loc[[run.id for run in runs], "rate"].tolist() == [1.0, 0.5, 1.0]
@@ -269,10 +269,10 @@ def test_load_all_is_a_flat_table(tiny_run: MakeRun, results: Path) -> None:
 
 def test_frames(tiny_run: MakeRun, results: Path) -> None:
     """`frames` returns a table of runs in the given order, and one of all histories, with the run in every row."""
-    assert record.frames([]).history.empty
+    assert record.to_frames([]).history.empty
     runs = [tiny_run(seed=1), tiny_run(method="allreduce")]
     write(runs[1], results, status="diverged")
-    made = record.frames([record.load(write(runs[0], results)), record.load(record.folder_of(results, runs[1]))])
+    made = record.to_frames([record.load(write(runs[0], results)), record.load(record.folder_of(results, runs[1]))])
     assert made.runs.index.tolist() == [run.id for run in runs]
     assert made.runs["method"].tolist() == ["acid", "allreduce"]
     assert made.runs["diverged"].tolist() == [False, True]
@@ -298,28 +298,28 @@ def test_current(tiny_run: MakeRun, run: Run, results: Path, status: str, holds:
     A record made by other code is valid only with `reuse=same_config`, a record with other settings never.
     """
     folder = write(run, results, status=status)
-    assert record.current(folder, run) is holds
-    assert not record.current(folder, tiny_run(seed=1))
+    assert record.matches_run(folder, run) is holds
+    assert not record.matches_run(folder, tiny_run(seed=1))
     of_other_code(folder)
-    assert not record.current(folder, run)
-    assert record.current(folder, tiny_run({"runtime.reuse": "same_config"})) is holds
+    assert not record.matches_run(folder, run)
+    assert record.matches_run(folder, tiny_run({"runtime.reuse": "same_config"})) is holds
 
 
 def test_provenance(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Provenance has the commit of the code and whether files were changed since; the commit is None outside git."""
     git = ["git", "-c", "user.name=a", "-c", "user.email=a@b.c", "-C", str(tmp_path)]
     monkeypatch.setattr(record.source_index, "__file__", str(tmp_path / "src" / "unlocked" / "source.py"))
-    made = record.provenance.__wrapped__()
+    made = record.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (None, False)
     (tmp_path / "file").write_text("1")
     for words in (["init", "-q"], ["add", "file"], ["commit", "-q", "-m", "first"]):
         subprocess.run([*git, *words], check=True)
     head = subprocess.run([*git, "rev-parse", "HEAD"], check=True, capture_output=True, text=True).stdout.strip()
-    made = record.provenance.__wrapped__()
+    made = record.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (head, False)
     (tmp_path / "file").write_text("2")
-    made = record.provenance.__wrapped__()
+    made = record.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (head, True)
     assert made["versions"]["torch"] == torch.__version__.partition("+")[0]
     assert made["hardware"]["cores"] == os.cpu_count()
-    assert made["hardware"]["processor"] == record.processor() != ""
+    assert made["hardware"]["processor"] == record.processor_name() != ""

@@ -259,11 +259,11 @@ def test_a_run_that_was_deleted_while_it_was_stopped(
 def test_ids_fit_and_those_that_did_stay(tiny_run: MakeRun, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(logger, "time", SimpleNamespace(time=lambda: 0x6B000000))
     assert logger.id_of(tiny_run(), tmp_path, continued=False) == f"{tiny_run().id}-6b000000"
-    assert logger.fitted("x" * 64) == "x" * 64
+    assert logger.fit_name("x" * 64) == "x" * 64
     unusual = {"dynamics": "released", "init": "mean_of_independent", "pairing": "availability"}
     names = {logger.id_of(tiny_run(unusual, seed=seed), tmp_path, continued=False) for seed in range(3)}
     assert [len(name) for name in names] == [64] * 3
-    assert logger.fitted("a/b") != logger.fitted("a:b") != "a:b"
+    assert logger.fit_name("a/b") != logger.fit_name("a:b") != "a:b"
 
 
 def test_an_upload_that_takes_too_long(
@@ -276,10 +276,12 @@ def test_an_upload_that_takes_too_long(
 ) -> None:
     """The record is written before the upload ends, and one line has the command that uploads the rest later."""
     run, there = tiny_run({"runtime.wandb": "online"}), []
-    finished, stream = logger.finished, server.stream
+    finished, stream = logger.finish_run, server.stream
     monkeypatch.setattr(logger, "SECONDS_TO_UPLOAD", 1)
     monkeypatch.setattr(
-        logger, "finished", lambda *given: there.append(record.load(record.folder_of(results, run))) or finished(*given)
+        logger,
+        "finish_run",
+        lambda *given: there.append(record.load(record.folder_of(results, run))) or finished(*given),
     )
     monkeypatch.setattr(server, "stream", lambda *_: time.sleep(4))
     train_here(run, results, data_of(run))

@@ -76,7 +76,7 @@ def points(config, run):
 def uploaded(sources, monkeypatch, home):
     """Upload to a fake server, check that every panel has data and no diverged run, and return the runs by name."""
     with wandb_here(monkeypatch, home) as server:
-        sync.make(sources)
+        sync.create_missing_runs(sources)
         reports.upload(sources)
     drawn = [(own, selected(server, own), panel["config"]) for own, panels in grids(server) for panel in panels]
     assert len(drawn) > 10
@@ -124,17 +124,17 @@ def test_a_run_that_is_marked_as_sent_but_did_not_arrive(three, monkeypatch, tmp
                 receive(run, sent)
 
         server.stream = lose
-        sync.make(three)
+        sync.create_missing_runs(three)
         sync.upload(three, {"entity": "team", "project": "unlocked"})
     assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [rows]
-    assert len(sync.waiting(three.mirrored.values())) == waiting
+    assert len(sync.list_pending(three.mirrored.values())) == waiting
     assert capsys.readouterr().err.count("W&B has not confirmed 1 of") == losses
 
 
 def test_a_second_project_gets_all_runs(three, monkeypatch, tmp_path):
     monkeypatch.setattr(summary_run, "send", lambda *_: None)
     with wandb_here(monkeypatch, tmp_path) as server:
-        for folder in sync.make(three).values():
+        for folder in sync.create_missing_runs(three).values():
             next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
         reports.upload(three)
     assert [run["exit"] for run in server.runs.values()] == [0] * 3
@@ -150,21 +150,21 @@ def test_only_runs_with_curves_are_browsed(three):
 
 
 def test_a_later_record_gets_its_own_wandb_run(three, made):
-    before = sync.make(three)
+    before = sync.create_missing_runs(three)
     for one in made.records[1:3]:
         fake_record(one.run, three.results, ["train_loss"])
     later = dataclasses.replace(three)
-    after = sync.make(later)
+    after = sync.create_missing_runs(later)
     assert [before[one.run_id] == after[one.run_id] for one in made.records[:3]] == [True, False, False]
-    assert {*sync.waiting(later.mirrored.values())} == {*after.values()}
+    assert {*sync.list_pending(later.mirrored.values())} == {*after.values()}
 
 
 def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
     """Otherwise a killed command would leave a run that is uploaded without its curves."""
     (one,), seen, by_step = three.finished, [], logger.by_step
-    monkeypatch.setattr(logger, "by_step", lambda rows: seen.append(sync.folders(one)) or by_step(rows))
+    monkeypatch.setattr(logger, "by_step", lambda rows: seen.append(sync.list_run_folders(one)) or by_step(rows))
     folder = sync.replay(one, three)
-    assert (seen, sync.folders(one)) == ([[]], [folder])
+    assert (seen, sync.list_run_folders(one)) == ([[]], [folder])
     assert (folder.parent / "latest-run").resolve() == folder
 
 
@@ -201,13 +201,13 @@ def test_deleted_runs_come_back_with_new_ids(three, monkeypatch, tmp_path, capsy
     monkeypatch.setattr(sync, "PATIENCE", 1 if status == 409 else 600)
     with wandb_here(monkeypatch, tmp_path) as server:
         server.conflict = status
-        made = sync.make(three)
+        made = sync.create_missing_runs(three)
         server.deleted = {next(made[one.run_id].glob("*.wandb")).stem.removeprefix("run-") for one in three.finished}
         sync.upload(three, TO)
     assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(made, 0)
     assert "sending 1 run with new ids" in capsys.readouterr().err
-    assert not sync.waiting(three.mirrored.values())
-    assert [len(sync.folders(one)) for one in three.mirrored.values()] == [1] * 3
+    assert not sync.list_pending(three.mirrored.values())
+    assert [len(sync.list_run_folders(one)) for one in three.mirrored.values()] == [1] * 3
     assert sum(folder.exists() for folder in made.values()) == 2
 
 
@@ -215,7 +215,7 @@ def test_deleted_runs_come_back_with_new_ids(three, monkeypatch, tmp_path, capsy
 def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
     """The next upload fills it again, and the one after that changes nothing."""
     with wandb_here(monkeypatch, tmp_path) as server:
-        sync.make(three)
+        sync.create_missing_runs(three)
         addresses = reports.upload(three)
         server.delete_runs()
         assert reports.upload(three) == addresses
@@ -230,8 +230,8 @@ def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
 @pytest.mark.long
 def test_waiting_runs_of_earlier_versions_get_ids_that_fit(three, monkeypatch, tmp_path):
     with monkeypatch.context() as earlier:
-        earlier.setattr(logger, "fitted", lambda name, *_, **__: name + "0" * 30 * bool(re.search("-s0-", name)))
-        sync.make(three)
+        earlier.setattr(logger, "fit_name", lambda name, *_, **__: name + "0" * 30 * bool(re.search("-s0-", name)))
+        sync.create_missing_runs(three)
     with wandb_here(monkeypatch, tmp_path) as server:
         sync.upload(three, TO)
     assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(three.mirrored, 0)
@@ -248,7 +248,7 @@ def test_a_scale_with_a_long_name(monkeypatch, tmp_path):
     sources = Sources(Plan(name, SMALL, {"wandb": "disabled"}), tmp_path / "results", tmp_path / "figures")
     fake_record(sources.plan.runs[sources.plan.item("acid_figure_1").runs[0]], sources.results, ["train_loss"])
     with wandb_here(monkeypatch, tmp_path) as server:
-        sync.make(sources)
+        sync.create_missing_runs(sources)
         reports.upload(sources)
     assert [run["exit"] for run in server.runs.values()] == [0, 0]
     assert all(selected(server, runs) for runs, _ in grids(server))

@@ -42,7 +42,7 @@ def no_key(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Make sure that no test finds an API key, or a server if it looks for one."""
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
     monkeypatch.setenv("WANDB_ERROR_REPORTING", "false")
-    logger.ready.cache_clear()
+    logger.is_reachable.cache_clear()
     with socket.socket() as taken:  # a port without a server
         taken.bind(("127.0.0.1", 0))
         monkeypatch.setenv("WANDB_BASE_URL", f"http://127.0.0.1:{taken.getsockname()[1]}")
@@ -242,7 +242,7 @@ def test_upload(
     """
     monkeypatch.setenv("WANDB_APP_URL", "http://127.0.0.1/wandb")
     with wandb_here(monkeypatch, tmp_path) as server:
-        sync.make(few)
+        sync.create_missing_runs(few)
         addresses = reports.upload(few)
         assert all(address.startswith("http://127.0.0.1/wandb/team/unlocked") for address in addresses)
         said = capsys.readouterr()
@@ -274,8 +274,8 @@ def test_a_server_that_takes_nothing(few: Sources, monkeypatch: pytest.MonkeyPat
     """If W&B rejects runs that are not damaged, the upload ends with W&B's own reason."""
     folder = few.results / "offline-run-1"
     folder.mkdir(parents=True)
-    monkeypatch.setattr(sync, "whole", lambda _: True)
-    monkeypatch.setattr(sync, "called", lambda *_: ["permission denied"])
+    monkeypatch.setattr(sync, "is_readable", lambda _: True)
+    monkeypatch.setattr(sync, "run_wandb_cli", lambda *_: ["permission denied"])
     with pytest.raises(DataError, match=r"rejected 1 run \(permission denied\)"):
         sync.sync([folder], {"entity": "team", "project": "unlocked"})
 
@@ -388,7 +388,7 @@ def test_destination_from_the_settings(sources: Sources) -> None:
 def command(sources: Sources, monkeypatch: pytest.MonkeyPatch) -> Callable[..., int]:
     """Return a function that calls `unlocked report --wandb` on the fake results, without reading the plan again."""
     monkeypatch.setattr(cli, "read_plan", lambda *_: sources.plan)
-    monkeypatch.setattr(sync, "make", lambda _: {})  # it would make 100 runs
+    monkeypatch.setattr(sync, "create_missing_runs", lambda _: {})  # it would make 100 runs
     where = ["--results", str(sources.results), "--figures", str(sources.figures)]
     return lambda *words: cli.main(["report", "--wandb", *where, *words])
 

@@ -70,7 +70,7 @@ def walk(tiny_run: Callable[..., Run], results: Path) -> Callable[..., Record]:
         run = tiny_run({f"runtime.{key}": value for key, value in runtime.items()})
         recorder = Recorder(record.folder_of(results / place, run), run, stop=stop)
         recorder.code = code
-        loop.run(training, recorder, None)
+        loop.run_loop(training, recorder, None)
         return record.load(recorder.folder)
 
     return go
@@ -97,7 +97,7 @@ def test_a_stopped_run_ends_bit_identical(walk: Callable[..., Record], results: 
     state = torch.load(path, weights_only=True)
     assert state["training"]["done"] == 40 * state["span"] + state["done"]
     assert record.load_all(results).empty
-    loop.save(state | {"seconds": 100.0}, path.parent)
+    loop.save_checkpoint(state | {"seconds": 100.0}, path.parent)
     continued = walk(Walk(), place="stopped")
     assert continued.summary["provenance"]["resumed"] == 1
     assert continued.history["wall_time"].iloc[-1] > 100
@@ -148,11 +148,11 @@ def test_a_checkpoint_that_does_not_fit_is_set_aside(
     if changes.get("identity", True) is None:
         path = path.rename(path.with_name("foreign"))
         torch.save([1, 2], path)
-        path = path.rename(path.with_name(loop.name_of(path)))
+        path = path.rename(path.with_name(loop.checkpoint_name(path)))
     else:
-        loop.save(torch.load(path, weights_only=True) | changes, path.parent)
+        loop.save_checkpoint(torch.load(path, weights_only=True) | changes, path.parent)
     (path,) = results.rglob("checkpoint-*.pt")
-    with pytest.raises(loop.Unusable):
+    with pytest.raises(loop.UnusableCheckpoint):
         walk(Walk(), place="stopped")
     anew = walk(Walk(), place="stopped")
     assert anew.summary["provenance"]["resumed"] == 0
@@ -176,8 +176,8 @@ def test_a_checkpoint_runs_no_code(walk: Callable[..., Record], results: Path, t
     with pytest.raises(Interrupted):
         walk(Walk(), StopAfter(4), "stopped")
     (path,) = results.rglob("checkpoint-*.pt")
-    loop.save({"identity": Malicious(tmp_path / "owned")}, path.parent)
-    with pytest.raises(loop.Unusable):
+    loop.save_checkpoint({"identity": Malicious(tmp_path / "owned")}, path.parent)
+    with pytest.raises(loop.UnusableCheckpoint):
         walk(Walk(), place="stopped")
     assert not (tmp_path / "owned").exists()
 
@@ -215,7 +215,7 @@ def test_a_failure_of_the_machine_costs_no_checkpoint(
 
 
 def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    loop.save({"step": 1}, tmp_path)
+    loop.save_checkpoint({"step": 1}, tmp_path)
     (older,) = tmp_path.iterdir()
     flushed = []
 
@@ -225,11 +225,11 @@ def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monke
 
     with monkeypatch.context() as patch:
         patch.setattr(loop.integrity, "flush", flush)
-        loop.save({"step": 2}, tmp_path)
+        loop.save_checkpoint({"step": 2}, tmp_path)
     assert flushed == ["checkpoint.new", tmp_path.name]
     (newer,) = tmp_path.iterdir()
     assert torch.load(newer, weights_only=True) == {"step": 2}
-    loop.save({"step": 2}, tmp_path)
+    loop.save_checkpoint({"step": 2}, tmp_path)
     assert list(tmp_path.iterdir()) == [newer]
 
 
@@ -276,5 +276,5 @@ def test_divergence_is_a_result(walk: Callable[..., Record], diverges: int) -> N
     one = walk(Walk(diverges=diverges))
     assert one.summary["status"] == "diverged"
     assert one.summary["reason"] == "the training loss is not finite"
-    assert diverges <= one.summary["counts"]["gradients"] < diverges + loop.STEPS_PER_LOOK
+    assert diverges <= one.summary["counts"]["gradients"] < diverges + loop.STEPS_PER_CHECK
     assert one.series("x")["step"].tolist() == list(range(0, diverges, 40))

@@ -74,7 +74,7 @@ def test_an_altered_record_is_set_aside_and_trained_again(
     with pytest.raises(DataError, match="damaged"):
         record.load(before.folder)
     assert record.load_all(results).empty
-    assert not record.current(before.folder, run)
+    assert not record.matches_run(before.folder, run)
     assert_same_record(trained(run), before)
     aside = before.folder.with_name(f"damaged-{run.id}")
     assert {path.name: path.read_bytes() for path in aside.iterdir() if path.is_file()} == kept
@@ -158,8 +158,8 @@ def test_an_ended_training_is_continued(
     killed = number == signal.SIGKILL
     assert process.returncode == (-number if killed else 128 + number)
     assert len(errors.strip().splitlines()) == (not killed)
-    assert list(record.partial(folder).glob("checkpoint-*.pt"))
-    assert [p.name for p in folder.parent.iterdir() if p.name != "locks"] == [record.partial(folder).name]
+    assert list(record.partial_folder(folder).glob("checkpoint-*.pt"))
+    assert [p.name for p in folder.parent.iterdir() if p.name != "locks"] == [record.partial_folder(folder).name]
     assert record.load_all(results).empty
     for place in (results, tmp_path / "whole"):
         assert runner.train([run], place) == [run.id]

@@ -16,14 +16,14 @@ from unlocked.fingerprint import source_index
 def test_an_installed_package_is_not_written_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands write changed files to the current folder, where they take precedence over the installed ones."""
     carried = tmp_path / "site" / "configs" / "pilot" / "reduced.yaml"
-    monkeypatch.setattr(paths, "CARRIED", tmp_path / "site")
+    monkeypatch.setattr(paths, "WHEEL_COPY", tmp_path / "site")
     monkeypatch.chdir(tmp_path)
-    assert paths.found(carried) == carried
-    own = paths.own(carried)
+    assert paths.current_path(carried) == carried
+    own = paths.writable_path(carried)
     assert own == Path("configs/pilot/reduced.yaml")
     own.parent.mkdir(parents=True)
     own.touch()
-    assert paths.found(carried) == own
+    assert paths.current_path(carried) == own
 
 
 def test_a_checkout_has_its_own_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -31,12 +31,12 @@ def test_a_checkout_has_its_own_files(tmp_path: Path, monkeypatch: pytest.Monkey
 
     Without either, the copies in the installed package are used.
     """
-    assert paths.root() == paths.ROOT == paths.SOURCE
+    assert paths.find_root() == paths.ROOT == paths.SOURCE
     monkeypatch.setattr(paths, "PACKAGE", tmp_path / "lib" / "python3" / "unlocked")
     monkeypatch.chdir(tmp_path)
-    assert paths.root() == paths.CARRIED
+    assert paths.find_root() == paths.WHEEL_COPY
     monkeypatch.chdir(paths.ROOT / "docs")
-    assert paths.root() == paths.ROOT
+    assert paths.find_root() == paths.ROOT
 
 
 @pytest.mark.parametrize(
@@ -99,11 +99,11 @@ def test_a_folder_that_cannot_be_written_is_named_before_snakemake_starts(
 ) -> None:
     """With `--directory`, Snakemake works elsewhere and the current folder does not matter."""
     monkeypatch.chdir(tmp_path)
-    assert paths.closed(["acid"]) is None
+    assert paths.unwritable_message(["acid"]) is None
     monkeypatch.setattr("os.access", lambda *_: False)
-    assert f"{tmp_path} cannot be written: call `" in str(paths.closed(["acid"]))
-    assert paths.closed(["acid", "--directory", "elsewhere"]) is None
-    assert paths.closed(["acid", "--directory=elsewhere"]) is None
+    assert f"{tmp_path} cannot be written: call `" in str(paths.unwritable_message(["acid"]))
+    assert paths.unwritable_message(["acid", "--directory", "elsewhere"]) is None
+    assert paths.unwritable_message(["acid", "--directory=elsewhere"]) is None
 
 
 def test_any_locale_will_do(tmp_path: Path) -> None:

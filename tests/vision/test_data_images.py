@@ -290,12 +290,12 @@ def test_epochs_and_costs_count_the_images_that_are_there(tmp_path: Path, tiny_r
         write_parquet(tmp_path / "cifar10" / f"{part}.parquet", pictures(count), [row % 4 for row in range(count)])
     settings = {"data.name": "cifar10", "data.test_limit": None, "model.name": "resnet18", "optim.epochs": 2.0}
     whole = tiny_run(settings | {"runtime.data_root": str(tmp_path), "optim.batch_size": 5})
-    run = whole.of_data_there()
+    run = whole.with_local_data()
     assert (run.id, run.data.images, run.data.test_images) == (whole.id, 40, 6)
     assert (run.total_gradients, whole.total_gradients) == (16, 20_000)
     assert run.estimate().seconds < whole.estimate().seconds / 100
     assert run.settings() == whole.settings()
-    few = tiny_run(settings | {"runtime.data_root": str(tmp_path), "optim.batch_size": 64}).of_data_there()
+    few = tiny_run(settings | {"runtime.data_root": str(tmp_path), "optim.batch_size": 64}).with_local_data()
     refused(few.check, parts=("optim.batch_size = 64", "40 images"))
 
 

@@ -30,15 +30,15 @@ def test_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: py
 
 def test_versions_against_the_lock() -> None:
     """A package that is missing or differs from the lock file comes with advice."""
-    assert str(doctor.version("torch", None)).startswith("  ")
-    assert "the lock has 0.0.1" in doctor.version("torch", "0.0.1").advice
-    assert "pip install no-such-package==1.0" in doctor.version("no-such-package", "1.0").advice
+    assert str(doctor.check_version("torch", None)).startswith("  ")
+    assert "the lock has 0.0.1" in doctor.check_version("torch", "0.0.1").advice
+    assert "pip install no-such-package==1.0" in doctor.check_version("no-such-package", "1.0").advice
 
 
 def test_folders_that_cannot_be_written_are_a_problem(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "cannot be written" not in doctor.storage(tmp_path).advice
+    assert "cannot be written" not in doctor.check_storage(tmp_path).advice
     monkeypatch.setattr(doctor.os, "access", lambda *arguments: False)
-    assert "cannot be written" in doctor.storage(tmp_path / "a" / "b").advice
+    assert "cannot be written" in doctor.check_storage(tmp_path / "a" / "b").advice
 
 
 def test_what_is_unusual_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -52,14 +52,14 @@ def test_what_is_unusual_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setenv("HOME", str(tmp_path / doctor.paths.HOME))
     monkeypatch.setenv("RANK", "1")
     monkeypatch.setenv("WORLD_SIZE", "4")
-    found = {one.topic: str(one) for one in doctor.surroundings()}
+    found = {one.topic: str(one) for one in doctor.check_surroundings()}
     assert [*found] == ["home", "shared memory", "checkout", "owner", "commit", "ranks"]
     assert all(line.startswith("! ") for line in found.values())
     assert "64 MB" in found["shared memory"]
     monkeypatch.undo()
     monkeypatch.setattr(doctor, "SHARED", tmp_path / "none")
     monkeypatch.setattr(doctor.paths, "SOURCE", None)
-    assert "ranks" not in {one.topic for one in doctor.surroundings()}
+    assert "ranks" not in {one.topic for one in doctor.check_surroundings()}
 
 
 @pytest.mark.parametrize(("answer", "words"), [("main up", "main: see"), ("", "does not answer"), (None, "not found")])
@@ -69,7 +69,7 @@ def test_slurm(answer: str | None, words: str, tmp_path: Path, monkeypatch: pyte
         (tmp_path / name).write_text(f"#!/bin/sh\necho {answer}\n")
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin" if answer is not None else str(tmp_path))
-    assert words in str(doctor.slurm())
+    assert words in str(doctor.check_slurm())
 
 
 def test_a_slow_machine_takes_longer(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -345,7 +345,7 @@ def test_a_training_into_a_folder_that_cannot_be_is_one_line(
 
 def test_a_folder_in_the_place_of_a_checkpoint_is_named(long_run: Run, results: Path) -> None:
     """The error names the folder and does not report a full disk."""
-    folder = record.partial(record.folder_of(results, long_run)) / "checkpoint.new"
+    folder = record.partial_folder(record.folder_of(results, long_run)) / "checkpoint.new"
     folder.mkdir(parents=True)
     with pytest.raises(StorageError, match=f"{folder}: Is a directory"):
         runner.train([long_run], results)

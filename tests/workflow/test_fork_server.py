@@ -81,7 +81,7 @@ def test_edited_code_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 
 def test_a_plan_that_is_read_meanwhile_reaches_the_process() -> None:
     """The plan can be pickled while another thread uses it, which adds cached values to its runs and items."""
-    assert pickle.loads(fork_server.pickled(Growing({0: 0}))) == dict.fromkeys(range(4), 0)
+    assert pickle.loads(fork_server.pickle_plan(Growing({0: 0}))) == dict.fromkeys(range(4), 0)
 
 
 def test_jobs_are_forks_of_one_process(call: psutil.Process, job: Job, tmp_path: Path) -> None:

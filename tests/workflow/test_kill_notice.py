@@ -13,7 +13,7 @@ from unlocked.workflow import kill_notice
 
 @pytest.mark.parametrize("status", [0, 1, 2, 128, 128 + signal.SIGTERM, 128 + signal.SIGINT, 255])
 def test_other_ends_speak_for_themselves(status: int) -> None:
-    assert kill_notice.last_words(status, "a-run") is None
+    assert kill_notice.describe_kill(status, "a-run") is None
 
 
 @pytest.mark.parametrize(("number", "memory"), [(signal.SIGKILL, True), (signal.SIGSEGV, False)])

@@ -135,15 +135,15 @@ def test_touch_and_forcerun_mean_what_they_say(plan: Plan, call: MakeCall, resul
     """`--touch` makes a record valid until the code changes again; `--forcerun` trains exactly the runs it names."""
     first, second, _ = (plan.runs[name] for name in plan.item("acid_figure_1").runs)
     folder = finish(first, results, code="older")
-    assert not call().holds(first.id)
+    assert not call().is_valid(first.id)
     touching = call(first.id, touch=True)
     touching.needs_of_run(first.id)
     assert touching.begin() == {}
-    assert call().holds(first.id)
-    integrity.count_for(folder, "some later code")
-    assert not call().holds(first.id)
-    integrity.count_for(finish(second, results), "some later code")
-    assert call().holds(second.id)
+    assert call().is_valid(first.id)
+    integrity.override_validity(folder, "some later code")
+    assert not call().is_valid(first.id)
+    integrity.override_validity(finish(second, results), "some later code")
+    assert call().is_valid(second.id)
     path = str(folder / "summary.json")
     for asked, forced in (
         ({}, []),

@@ -21,7 +21,7 @@ OPTIONS = {action.__name__: options for action, options in cli.COMMANDS.items()}
 
 def test_all_names_are_known() -> None:
     """The known names are the plan's figures and tables, their groups, and the rules that users call."""
-    known = targets.known(ROOT)
+    known = targets.list_targets(ROOT)
     items = list(Plan("quick").items)
     assert {*items, *PAPERS, CLAIMS, "all", "report", "wandb_report", "snakemake_report", "pilot"} == set(known)
     assert len(known) == len(set(known))
@@ -44,7 +44,7 @@ def test_a_wrong_name_is_one_line(line: str, nearest: str | None) -> None:
 
     A word after an option is not checked, because it may be the option's value.
     """
-    said = targets.unknown(line.split(), ROOT)
+    said = targets.explain_unknown(line.split(), ROOT)
     if nearest is None:
         assert said is None
         return
@@ -61,7 +61,7 @@ def test_a_wrong_name_is_one_line(line: str, nearest: str | None) -> None:
      "-n", "train --config results=acid_results", "acid --config scale=reduced set=seeds=[0]"],
 )  # fmt: skip
 def test_right_names_are_left_alone(line: str) -> None:
-    assert targets.unknown(line.split(), ROOT) is None
+    assert targets.explain_unknown(line.split(), ROOT) is None
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_right_names_are_left_alone(line: str) -> None:
     ],
 )
 def test_a_target_behind_settings_is_no_setting(line: str, given: str) -> None:
-    assert targets.arguments(line.split()) == given.split()
+    assert targets.snakemake_arguments(line.split()) == given.split()
 
 
 @pytest.mark.parametrize(

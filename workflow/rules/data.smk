@@ -13,6 +13,6 @@ rule data:
         mem_mb=8000,
         runtime=60,
     params:
-        root=flow.as_it_is(plan.runtime.get("data_root", "data")),
+        root=flow.as_parameter(plan.runtime.get("data_root", "data")),
     shell:
         "python -m unlocked data {wildcards.name:q} --root {params.root:q} --out {output:q} > {log:q} 2>&1"

@@ -17,11 +17,11 @@ for item in plan.items.values():
         conda:
             "../../environment.yml"
         params:
-            title=flow.as_it_is(item.title),
-            caption=flow.as_it_is(plan.caption(item)),
+            title=flow.as_parameter(item.title),
+            caption=flow.as_parameter(plan.caption(item)),
             item=item.name,
-            options=flow.as_it_is(setup.options("--figures", setup.figures, runtime=False)),
-            code=flow.code_of(item),
-            settings=flow.settings_of(setup, item),
+            options=flow.as_parameter(setup.options("--figures", setup.figures, runtime=False)),
+            code=flow.code_parameter(item),
+            settings=flow.settings_digest(setup, item),
         shell:
             "python -m unlocked item {params.item} {params.options} > {log:q} 2>&1"

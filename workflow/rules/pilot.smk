@@ -17,6 +17,6 @@ rule pilot:
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_it_is(setup.options("--figures", setup.figures)),
+        options=flow.as_parameter(setup.options("--figures", setup.figures)),
     shell:
         "python -m unlocked pilot {params.options} 2>&1 | tee {log:q}"

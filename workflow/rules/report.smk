@@ -2,15 +2,18 @@
 
 import json
 
-CODE, PAGE = files.PACKAGE / "report", files.ROOT / "workflow" / "report"
-REPORT_FILES = [*sorted(CODE.glob("*.py")), *(PAGE / name for name in ("page.html.j2", "page.css", "page.js"))]
+PAGE = paths.ROOT / "workflow" / "report"
+REPORT_FILES = [
+    *sorted(path for package in ("analysis", "report", "tracking") for path in (paths.PACKAGE / package).glob("*.py")),
+    *(PAGE / name for name in ("page.html.j2", "page.css", "page.js")),
+]
 
 
 rule runs:
     """Write the table of all runs: main results, cost, code and data versions, and a digest of each history."""
     input:
         flow.files_of_items(setup),
-        code=CODE / "runs.py",
+        code=paths.PACKAGE / "report" / "runs_table.py",
     output:
         table_of_runs,
     log:
@@ -19,7 +22,7 @@ rule runs:
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_it_is(setup.options("--figures", setup.figures)),
+        options=flow.as_parameter(setup.options("--figures", setup.figures)),
     shell:
         "python -m unlocked runs {params.options} --out {output:q} > {log:q} 2>&1"
 
@@ -37,7 +40,7 @@ rule report:
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_it_is(setup.options("--figures", setup.figures)),
+        options=flow.as_parameter(setup.options("--figures", setup.figures)),
     shell:
         "python -m unlocked report {params.options} --out {output:q} > {log:q} 2>&1"
 
@@ -55,7 +58,7 @@ rule wandb_report:
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_it_is(setup.options("--figures", setup.figures)),
+        options=flow.as_parameter(setup.options("--figures", setup.figures)),
         upload="--upload" if setup.wandb_upload else "",
     shell:
         "python -m unlocked report --wandb {params.upload} {params.options} 2>&1 | tee {log:q}"
@@ -75,7 +78,7 @@ rule snakemake_report:
     params:
         snakefile=workflow.main_snakefile,
         style=str(PAGE / "style.css"),
-        settings=flow.as_it_is([f"{key}={json.dumps(value)}" for key, value in config.items()]),
+        settings=flow.as_parameter([f"{key}={json.dumps(value)}" for key, value in config.items()]),
     shell:
         "python -m snakemake all --snakefile {params.snakefile:q} --report {output:q} --nolock "
         "--report-stylesheet {params.style:q} --config {params.settings:q} > {log:q} 2>&1"

@@ -61,6 +61,7 @@ class _OldNamesLoader(SourceFileLoader):
                 setattr(cls, old, vars(cls)[new])
         if path in NAMES:
             module.__class__ = _ModuleWithOldNames
+            getattr(module, "__all__", []).extend(NAMES[path])
 
 
 class _OldPathLoader(SourceFileLoader):

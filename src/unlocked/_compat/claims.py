@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 import pandas as pd
 
 from unlocked.analysis import claims as today
-from unlocked.analysis.claims import COLUMNS, bounds, combined, conditions, threshold
+from unlocked.analysis.claims import COLUMNS, bounds, conditions, threshold
 from unlocked.planning.plan import Claim
 from unlocked.store import record
 
@@ -16,7 +16,7 @@ __all__ = ["COLUMNS", "as_text", "bounds", "combined", "conditions", "table", "t
 
 def table(claims: Mapping[str, Claim], records: Iterable[record.Record]) -> pd.DataFrame:
     """Judge all claims by run records. Returns one row per part of a claim."""
-    return today.table(claims, record.frames(records))
+    return today.table(claims, record.to_frames(records))
 
 
 def as_text(found: pd.DataFrame) -> str:

@@ -14,7 +14,7 @@ from omegaconf import DictConfig, OmegaConf
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run, number
 from unlocked.planning import config
-from unlocked.planning.config import CONFIGS, ROOT, Bases, Scale, load_scale, scale_names
+from unlocked.planning.config import CONFIGS, ROOT, RunFactory, Scale, load_scale, scale_names
 from unlocked.planning.config import run_from_file as from_file
 from unlocked.settings import flatten
 
@@ -24,7 +24,7 @@ __all__ = [
 ]  # fmt: skip
 
 
-class Defaults(Bases):
+class Defaults(RunFactory):
     """The base settings of a paper's runs, which are also its attributes."""
 
     def __getattr__(self, name: str) -> Any:
@@ -41,7 +41,7 @@ def from_dotlist(overrides: Iterable[str]) -> DictConfig:
     return OmegaConf.create(config.from_dotlist(overrides))
 
 
-def resolve(base: Bases, point: Mapping[str, Any]) -> Run:
+def resolve(base: RunFactory, point: Mapping[str, Any]) -> Run:
     """Return the run for one point of a grid of settings."""
     return base.run(point)
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from unlocked.papers.run import Estimate, Run
-from unlocked.planning.plan import CLAIMS, Batch, Claim, Item, Need, Plan
+from unlocked.papers.run import CostEstimate, Run
+from unlocked.planning.plan import CLAIMS, Claim, Item, Need, Plan
 
 __all__ = ["CLAIMS", "Batch", "Claim", "Estimate", "Item", "Need", "Plan", "estimate"]
 
 
-def estimate(run: Run) -> Estimate:
+def estimate(run: Run) -> CostEstimate:
     """Return `run.estimate()`."""
     return run.estimate()

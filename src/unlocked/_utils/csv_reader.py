@@ -21,7 +21,7 @@ TITLES = 10  # lines at the start of a file that are searched for the header
 THOUSANDS = re.compile(r"[+-]?[1-9]\d{0,2}(,\d{3})+")  # 1,234: a thousands separator, or three decimals
 
 
-def read(
+def read_rows(
     path: Path, what: str, columns: Sequence[str], numbers: Sequence[str] = ()
 ) -> Iterator[tuple[int, dict[str, str]]]:
     """Yield the rows of a table in the file's order, each as (number of its last line, cells by column name).
@@ -35,10 +35,10 @@ def read(
     Raises:
         DataError: The file is invalid. The message names the file and the line, and says what would be right.
     """
-    text = decoded(path, what)
-    above, separator = header(text, columns)
+    text = decode_text(path, what)
+    above, separator = find_header(text, columns)
     lines = csv.reader(io.StringIO(text, newline=""), delimiter=separator)
-    rows = ((lines.line_num, [trimmed(cell) for cell in row]) for row in lines)
+    rows = ((lines.line_num, [trim_cell(cell) for cell in row]) for row in lines)
     names = [name.lower() for name in next((row for number, row in rows if number > above), [])]
     right = f"must have the columns {','.join(columns)}"
     if missing := [name for name in columns if name not in names]:
@@ -50,12 +50,15 @@ def read(
             raise DataError(f"{path}, line {number}: {right}, and has {len(row)} cells")
         cells = {name: cell for name, cell in zip(names, row, strict=False) if name}
         try:
-            yield number, cells | {name: point(cells[name], separator) for name in numbers if cells.get(name)}
+            yield (
+                number,
+                cells | {name: to_decimal_point(cells[name], separator) for name in numbers if cells.get(name)},
+            )
         except ValueError as error:
             raise DataError(f"{path}, line {number}: {error}") from None
 
 
-def decoded(path: Path, what: str) -> str:
+def decode_text(path: Path, what: str) -> str:
     """Return the text of a file, in the encoding of its byte-order mark or else in UTF-8."""
     try:
         content = path.read_bytes()
@@ -66,23 +69,23 @@ def decoded(path: Path, what: str) -> str:
         raise DataError(f"{path}: no {what} ({named(error)})") from None
 
 
-def header(text: str, columns: Sequence[str]) -> tuple[int, str]:
+def find_header(text: str, columns: Sequence[str]) -> tuple[int, str]:
     """Return how many lines precede the header, and the separator: the pair with which most columns are found."""
     lines = io.StringIO(text, newline="").readlines(100_000)[:TITLES] or [""]
 
     def found(place: tuple[int, str]) -> int:
         cells = next(csv.reader([lines[place[0]]], delimiter=place[1]), [])
-        return len({trimmed(cell).lower() for cell in cells}.intersection(columns))
+        return len({trim_cell(cell).lower() for cell in cells}.intersection(columns))
 
     return max(((above, separator) for above in range(len(lines)) for separator in SEPARATORS), key=found)
 
 
-def trimmed(cell: str) -> str:
+def trim_cell(cell: str) -> str:
     """Return a cell without spaces around it. Non-breaking spaces become normal ones."""
     return cell.replace("\N{NO-BREAK SPACE}", " ").strip()
 
 
-def point(cell: str, separator: str) -> str:
+def to_decimal_point(cell: str, separator: str) -> str:
     """Return a number with a decimal point, or raise `ValueError` if the cell is ambiguous or not a number.
 
     A comma is unambiguous in files separated by semicolons: spreadsheets use these where the comma is the decimal

@@ -19,7 +19,7 @@ from pathlib import Path
 
 PACKAGE = Path(__file__).resolve().parents[1]
 HOME = Path(".snakemake") / "home"  # for users without a writable home
-CARRIED = PACKAGE / "shipped"  # the wheel's copy, made by setup.py
+WHEEL_COPY = PACKAGE / "shipped"  # the wheel's copy, made by setup.py
 
 
 def is_checkout(folder: Path) -> bool:
@@ -27,29 +27,29 @@ def is_checkout(folder: Path) -> bool:
     return (folder / "configs" / "scales").is_dir() and (folder / "src" / "unlocked").is_dir()
 
 
-def root() -> Path:
+def find_root() -> Path:
     """Return the folder with the project's files.
 
     This is the checkout that contains this code, else the checkout that contains the current folder, else the wheel's
     copy.
     """
-    return next(filter(is_checkout, (PACKAGE.parents[1], Path.cwd(), *Path.cwd().parents)), CARRIED)
+    return next(filter(is_checkout, (PACKAGE.parents[1], Path.cwd(), *Path.cwd().parents)), WHEEL_COPY)
 
 
-ROOT = root()
+ROOT = find_root()
 FIGURES = ROOT / "paper_figures"  # shipped and newly built tables and figures
 SOURCE = PACKAGE.parents[1] if is_checkout(PACKAGE.parents[1]) else None  # the checkout that contains this code
-PROGRAM = "unlocked reproduce" if ROOT == CARRIED else "python3 reproduce.py"  # the command that builds figures
+PROGRAM = "unlocked reproduce" if ROOT == WHEEL_COPY else "python3 reproduce.py"  # the command that builds figures
 
 
-def own(path: Path) -> Path:
+def writable_path(path: Path) -> Path:
     """Return where a command writes the file `path` of `ROOT`: to `path` in a checkout, else to the current folder."""
-    return path.relative_to(CARRIED) if path.is_relative_to(CARRIED) else path
+    return path.relative_to(WHEEL_COPY) if path.is_relative_to(WHEEL_COPY) else path
 
 
-def found(path: Path) -> Path:
-    """Return the version of `path` that a command has written (see `own`), or `path` itself if there is none."""
-    return own(path) if own(path).exists() else path
+def current_path(path: Path) -> Path:
+    """Return the version of `path` that a command has written (see `writable_path`), or `path` itself if there is none."""
+    return writable_path(path) if writable_path(path).exists() else path
 
 
 def use_utf8() -> None:
@@ -78,7 +78,7 @@ def find_home() -> None:
     os.environ.setdefault("USER", str(os.getuid()))  # the user id may have no name
 
 
-def closed(words: Sequence[str]) -> str | None:
+def unwritable_message(words: Sequence[str]) -> str | None:
     """Return a message if Snakemake, called with these arguments, cannot write to the current folder, else None."""
     if os.access(".", os.W_OK) or any(word.startswith(("--directory", "-d")) for word in words):
         return None
@@ -97,13 +97,13 @@ def installed_commit() -> str | None:
     return str(commit) if commit else None
 
 
-def absent(error: BaseException) -> str | None:
+def install_hint(error: BaseException) -> str | None:
     """Return a message that says how to install the package that an import did not find, or None for other errors."""
     name = (error.name or "" if isinstance(error, ModuleNotFoundError) else "").partition(".")[0]
     if name == "fcntl":
         return "needs Linux or macOS; on Windows it runs in WSL, which `wsl --install` sets up"
     if name in ("", "unlocked"):
         return None
-    if ROOT == CARRIED:
+    if ROOT == WHEEL_COPY:
         return f"{name} is not installed: pip install 'unlocked[workflow]'"
     return f"{name} is not installed here: python3 reproduce.py makes an environment, or pip install -e '.[workflow]'"

@@ -20,9 +20,8 @@ import pandas as pd
 
 from unlocked.analysis import inference, printed, statistics
 from unlocked.analysis.inference import FEWEST, LEVEL, Effect, Undefined
-from unlocked.analysis.printed import NOT_SUPPORTED as NOT_SUPPORTED
-from unlocked.analysis.printed import SUPPORTED as SUPPORTED
-from unlocked.analysis.statistics import Evidence, NotRun, Unlike
+from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
+from unlocked.analysis.statistics import Evidence, NotRun, RunMismatchError
 from unlocked.errors import DataError, SettingError
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, PUBLISHED, Table
@@ -97,16 +96,16 @@ def verdict(effect: Effect, part: Part, holds: float, fails: float) -> str:
         return PIPELINE_CHECK
     if min(holds, fails) < LEVEL:
         return SUPPORTED if holds < fails else NOT_SUPPORTED
-    return NO_DIFFERENCE if alike(effect, part) else INCONCLUSIVE
+    return NO_DIFFERENCE if is_within_margin(effect, part) else INCONCLUSIVE
 
 
-def alike(effect: Effect, part: Part) -> bool:
+def is_within_margin(effect: Effect, part: Part) -> bool:
     """Check whether the effect lies significantly within the part's margin around the threshold."""
     same = margins(part)
     return effect.n >= FEWEST and same is not None and effect.inside(*same) < LEVEL
 
 
-def combined(verdicts: Iterable[str]) -> str:
+def combine_verdicts(verdicts: Iterable[str]) -> str:
     """Return a claim's verdict, which is the worst verdict of its parts."""
     return min(verdicts, key=WORST_FIRST.index)
 
@@ -117,8 +116,8 @@ def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) 
     If some runs with `more_seeds` have no record, none of these seeds counts.
     """
     try:
-        return statistics.measured(part.statistic, evidence.among(part.runs), part.arguments), None
-    except (NotRun, Unlike) as problem:
+        return statistics.measure_effect(part.statistic, evidence.among(part.runs), part.arguments), None
+    except (NotRun, RunMismatchError) as problem:
         if more_seeds:
             first = ~evidence.frames.column("seed").isin(more_seeds)
             return effect_of(part, Evidence(evidence.frames.where(first)))
@@ -127,7 +126,7 @@ def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) 
         return Effect(note=str(problem)), INCONCLUSIVE
 
 
-def judged(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
+def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
     """Judge a claim; returns one dictionary per part, with those `COLUMNS` that describe parts."""
     effects = {name: effect_of(part, evidence, claim.more_seeds) for name, part in claim.parts.items()}
     alone = {name: effects[name][0].outside(*bounds(part)) for name, part in claim.parts.items()}
@@ -140,14 +139,14 @@ def judged(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
         about |= {"effect": effect.value, "low": effect.low, "high": effect.high, "n": effect.n, "p": holds}
         about |= {"verdict": none or verdict(effect, part, holds, refuted[name]), "limit": part.limit}
         corrected = alone[name] < LEVEL <= refuted[name] and effect.n >= FEWEST
-        about |= {"reason": reason(effect, part, corrected), "caveat": part.caveat}
+        about |= {"reason": explain_result(effect, part, corrected), "caveat": part.caveat}
         finding = printed.judge_part(part, claim.cells, *bounds(part))
         about |= {f"printed_{key}": value for key, value in vars(finding).items()}
         rows.append(about | {"printed_refusal": " ".join(part.printed.refused.split())})
     return rows
 
 
-def reason(effect: Effect, part: Part, corrected: bool) -> str:
+def explain_result(effect: Effect, part: Part, corrected: bool) -> str:
     """Return remarks on a part's result, or an empty string.
 
     They name problems with the effect, too few seeds, an effect that is smaller than the margin, and an interval that
@@ -155,17 +154,17 @@ def reason(effect: Effect, part: Part, corrected: bool) -> str:
     """
     few = f"{effect.n} seeds, and a verdict needs {FEWEST}" if 1 < effect.n < FEWEST else ""
     holm = "refuted by its interval alone, not after Holm's correction over the parts" * corrected
-    return "; ".join(filter(None, [effect.note, few, "smaller than the margin" * alike(effect, part), holm]))
+    return "; ".join(filter(None, [effect.note, few, "smaller than the margin" * is_within_margin(effect, part), holm]))
 
 
 def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
     """Judge claims by those of their runs that are in `frames`; returns one row per part, with `COLUMNS`."""
     rows = []
     for name, claim in claims.items():
-        own, parts = claim.config, judged(claim, Evidence.of(claim.runs, frames))
+        own, parts = claim.config, judge_claim(claim, Evidence.of(claim.runs, frames))
         about = {"id": name, "conditions": conditions(claim)}
         about |= {key: getattr(own, key) for key in ("paper", "kind", "claim", "source")}
-        about["claim_verdict"] = combined(part["verdict"] for part in parts if not part["limit"])
+        about["claim_verdict"] = combine_verdicts(part["verdict"] for part in parts if not part["limit"])
         theirs = (part["printed_verdict"] for part in parts if not part["limit"])
         about["claim_printed_verdict"] = min(theirs, key=printed.WORST_FIRST.index)
         rows += [about | part for part in parts]
@@ -196,7 +195,7 @@ def read(path: Path) -> pd.DataFrame:
         return pd.DataFrame(columns=list(COLUMNS))
     numbers = ("effect", "low", "high", "printed_effect", "printed_pairs", "printed_hold")
     rows = pd.read_csv(path, keep_default_na=False, na_values=dict.fromkeys(numbers, ""))
-    rows = _complete(migrations.table(rows, path, kind="published", p=math.nan, limit=False))
+    rows = _complete(migrations.upgrade_table(rows, path, kind="published", p=math.nan, limit=False))
     if missing := [name for name in COLUMNS if name not in rows]:
         raise DataError(f"{path}: has no column {missing[0]}; delete it and build the claims again")
     return rows[list(COLUMNS)].assign(limit=rows["limit"].astype(str) == "True")  # an empty cell means False
@@ -231,11 +230,11 @@ def interval_text(effect: float, low: float, high: float, asked: str = "") -> st
     # files store six digits: round to these first, so that saving a table does not change how it is printed
     effect, low, high = (float(f"{value:.6g}") for value in (effect, low, high))
     edges = {float(number) for number in re.findall(r"-?[\d.]+", asked.partition(" (")[0])}
-    ends = "" if math.isnan(low) else f" [{apart(low, edges)}, {apart(high, edges)}]"
+    ends = "" if math.isnan(low) else f" [{format_distinct(low, edges)}, {format_distinct(high, edges)}]"
     return f"{effect:.3g}{ends}".replace("-", "−")
 
 
-def apart(value: float, edges: Collection[float]) -> str:
+def format_distinct(value: float, edges: Collection[float]) -> str:
     """Format a number with three significant digits, or up to six if it would look equal to one of `edges`."""
     texts = (f"{value:.{digits}g}" for digits in range(3, 7))
     return next(text for text in texts if float(text) == value or float(text) not in edges)
@@ -263,7 +262,7 @@ def _format_printed(part: Mapping[str, Any]) -> str:
     return interval_text(part["printed_effect"], math.nan, math.nan) + pairs
 
 
-def in_the_paper(part: Mapping[str, Any]) -> str:
+def format_printed_verdict(part: Mapping[str, Any]) -> str:
     """Return the verdict on a part by the paper's own numbers, with the effect; empty if it prints nothing on it."""
     return ": ".join(filter(None, (part["printed_verdict"], part["printed"])))
 
@@ -284,22 +283,22 @@ def statement(part: dict[str, Any]) -> str:
     return str(KINDS[part["kind"]] + part["claim"])
 
 
-def deciding(parts: list[dict[str, Any]]) -> dict[str, Any]:
+def deciding_part(parts: list[dict[str, Any]]) -> dict[str, Any]:
     """Return the first part that has the same verdict as its claim; limits are ignored."""
     must_hold = [part for part in parts if not part["limit"]]
     return next((part for part in must_hold if part["verdict"] == part["claim_verdict"]), must_hold[0])
 
 
-def so_far(parts: list[dict[str, Any]]) -> dict[str, Any]:
+def describe_so_far(parts: list[dict[str, Any]]) -> dict[str, Any]:
     """Return the part that decided a claim.
 
     If the claim has no verdict yet because parts were not run, those that were run decide, and `in_part` is set.
     """
     ran = [part for part in parts if part["verdict"] != NOT_RUN and not part["limit"]]
     if parts[0]["claim_verdict"] != NOT_RUN or not ran:
-        return deciding(parts)
-    verdict = combined(part["verdict"] for part in ran)
-    return deciding([part | {"claim_verdict": verdict, "in_part": True} for part in ran])
+        return deciding_part(parts)
+    verdict = combine_verdicts(part["verdict"] for part in ran)
+    return deciding_part([part | {"claim_verdict": verdict, "in_part": True} for part in ran])
 
 
 def as_table(rows: pd.DataFrame) -> Table:
@@ -311,13 +310,13 @@ def as_table(rows: pd.DataFrame) -> Table:
     cells: list[tuple[str, ...]] = []
     notes = []
     for parts in by_claim(rows):
-        claim, parts = parts[0], list({(said(part), part["claimed"]): part for part in parts}.values())
+        claim, parts = parts[0], list({(label_part(part), part["claimed"]): part for part in parts}.values())
         parts.sort(key=lambda part: bool(part["limit"]))
         theirs = claim["claim_printed_verdict"] or NONE
         cells.append((claim["id"], statement(claim), "", "", "", claim["claim_verdict"], theirs))
         for part in parts:
             ours = (part["interval"], str(part["n"]), part["claimed"], part["verdict"])
-            cells.append(("", said(part), *ours, in_the_paper(part) or NONE))
+            cells.append(("", label_part(part), *ours, format_printed_verdict(part) or NONE))
         notes.append(_write_note(parts))
     return Table((*HEADER, IN_THE_PAPER), tuple(cells), (False,) * (len(HEADER) + 1), tuple(notes), rows)
 
@@ -338,7 +337,7 @@ def _write_note(parts: list[dict[str, Any]]) -> str:
     return " ".join(filter(None, sentences))
 
 
-def said(part: Mapping[str, Any]) -> str:
+def label_part(part: Mapping[str, Any]) -> str:
     """Return the label of a part's row in the table."""
     return f"· {'limit: ' * bool(part['limit'])}{part['statistic']}"
 
@@ -352,5 +351,5 @@ def as_text(rows: pd.DataFrame) -> str:
             text = "      {verdict}: {statistic}: {interval}, n = {n}, claimed {claimed}".format(**part)
             text += ", a limit" * bool(part["limit"])
             text += f" ({part['reason']})" * bool(part["reason"])
-            lines.append(text + f"; in the paper {in_the_paper(part)}" * bool(part["printed_verdict"]))
+            lines.append(text + f"; in the paper {format_printed_verdict(part)}" * bool(part["printed_verdict"]))
     return "\n".join(lines)

@@ -27,7 +27,7 @@ from unlocked.settings import plain
 HEAD = "# Written by `{program} pilot --config scale={scale}`.\n# {rule}\n"
 
 
-def chosen(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
+def choose_rate(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
     """Return the file's entry for one cell, which is a method in a training setup.
 
     `names` are the cell's runs, ordered by learning rate and then by seed. The entry is not settled while runs are
@@ -46,7 +46,7 @@ def chosen(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
     if np.isnan(means).all():
         return {"lr": None, "settled": False, "grid": grid}
     best = int(np.nanargmax(means))
-    further = beyond(cell.rates, best)
+    further = next_rate(cell.rates, best)
     return {
         "lr": cell.rates[best],
         "settled": bool(there.all()) and further is None,
@@ -54,14 +54,14 @@ def chosen(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
     }
 
 
-def renewed(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
-    """Return the entry of a cell as `chosen` does, but keep a settled entry if some of its runs are missing here."""
+def renew_choice(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
+    """Return the entry of a cell as `choose_rate` does, but keep a settled entry if some of its runs are missing here."""
     if cell.choice and cell.choice.settled and frames.runs.index.isin(names).sum() != len(names):
         return plain(cell.choice)
-    return chosen(cell, names, frames)
+    return choose_rate(cell, names, frames)
 
 
-def beyond(rates: tuple[float, ...], best: int) -> float | None:
+def next_rate(rates: tuple[float, ...], best: int) -> float | None:
     """Return the learning rate to try next if the best one is at an end of the grid, otherwise None.
 
     It continues the grid with the ratio of the last two rates.
@@ -78,13 +78,13 @@ def write(plan: Plan, frames: Frames) -> tuple[Path, str]:
     """Write the file with the chosen learning rates; returns its path and a report for the user."""
     refuse_without_runs(plan, frames)
     made: dict[str, Any] = {
-        paper: {cell.name: renewed(cell, plan.pilot[paper][cell.name], frames) for cell in cells}
+        paper: {cell.name: renew_choice(cell, plan.pilot[paper][cell.name], frames) for cell in cells}
         for paper, cells in plan.scale.cells.items()
         if cells
     }
     head = HEAD.format(program=paths.PROGRAM, scale=plan.scale.name, rule=RULE)
     text = head + yaml.safe_dump({"format": migrations.FORMAT} | made, sort_keys=False, width=1000)
-    return write_text(paths.own(config.pilot_file(plan.scale.name)), text), report(made)
+    return write_text(paths.writable_path(config.pilot_file(plan.scale.name)), text), format_choices(made)
 
 
 def refuse_without_runs(plan: Plan, frames: Frames) -> None:
@@ -99,7 +99,7 @@ def refuse_without_runs(plan: Plan, frames: Frames) -> None:
         raise DataError(f"none of the {len(wanted)} runs that choose learning rates is recorded: {call}")
 
 
-def report(made: dict[str, dict[str, Any]]) -> str:
+def format_choices(made: dict[str, dict[str, Any]]) -> str:
     """Return a table of the choices, followed by a sentence on those that are not settled yet."""
     rows, open_cells = [], []
     for paper, cells in made.items():

@@ -31,7 +31,7 @@ def table(all_claims: Mapping[str, Claim], frames: Frames, head: ScaleHead) -> p
         evidence = Evidence.of(claim.runs, frames)
         known = [(key, part, effect_so_far(part, evidence)) for key, part in claim.parts.items()]
         seeds = len(claim.config.seeds or head.seeds_of(name))
-        rows += [(name, key, *needed(part, effect, seeds)) for key, part, effect in known if effect.seeds]
+        rows += [(name, key, *format_needed_seeds(part, effect, seeds)) for key, part, effect in known if effect.seeds]
     return pd.DataFrame(rows, columns=list(HEADER))
 
 
@@ -47,7 +47,7 @@ def effect_so_far(part: Part, evidence: Evidence) -> Effect:
     return of(seeds) if seeds else Effect()
 
 
-def needed(part: Part, effect: Effect, seeds: int) -> tuple[object, ...]:
+def format_needed_seeds(part: Part, effect: Effect, seeds: int) -> tuple[object, ...]:
     """Return the cells of a part's row that follow its name, as in `HEADER`.
 
     For ratios, the deviation and the detectable distance are those of logarithms.

@@ -62,7 +62,7 @@ def _find_cells(part: Part, cells: Sequence[TableCell]) -> list[tuple[TableCell,
     described = [{**cell.settings, "item": cell.item, "metric": cell.metric} for cell in cells]
     try:
         pairs = statistics.find_pairs({k: own for k, own in enumerate(described) if matches(own, wanted)}, **pairing)
-    except statistics.Unlike:
+    except statistics.RunMismatchError:
         raise SettingError("printed.cells", wanted, f"must select pairs of the paper's cells: {part.says}") from None
     return [(cells[first], cells[second]) for first, second in pairs]
 

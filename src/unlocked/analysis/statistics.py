@@ -80,7 +80,7 @@ LOW: dict[str, Measure] = {  # higher is better: minus infinity for a run that d
 }
 
 
-class Unlike(SettingError):
+class RunMismatchError(SettingError):
     """The claim has no run with the settings that a statistic asks for, or several.
 
     Either the claim's entry is wrong, or the scale has changed these settings.
@@ -103,12 +103,14 @@ class Evidence:
     def one(self, settings: Settings) -> Frames:
         """Return the only run with these settings.
 
-        Raises `NotRun` if it has no record, and `Unlike` if there is no such run or more than one.
+        Raises `NotRun` if it has no record, and `RunMismatchError` if there is no such run or more than one.
         """
         chosen = self.frames.select(**settings)
         if len(chosen.runs) != 1:
             names = ", ".join(chosen.runs.index) or "none"
-            raise Unlike("claim: runs with", dict(settings), f"must be one of those it needs, but are {names}")
+            raise RunMismatchError(
+                "claim: runs with", dict(settings), f"must be one of those it needs, but are {names}"
+            )
         return _recorded(chosen)
 
     def value(self, measure: str, settings: Settings) -> float:
@@ -120,12 +122,12 @@ class Evidence:
         return _measure_run(_recorded(self.frames.where(self.frames.runs.index.to_series() == name)), measure)
 
     def among(self, settings: Settings) -> Evidence:
-        """Return the runs with these settings. Raises `Unlike` if there are none."""
+        """Return the runs with these settings. Raises `RunMismatchError` if there are none."""
         if not settings:
             return self
         chosen = self.frames.select(**settings)
         if chosen.runs.empty:
-            raise Unlike("claim: runs with", dict(settings), "must be one of those it needs, but are none")
+            raise RunMismatchError("claim: runs with", dict(settings), "must be one of those it needs, but are none")
         return Evidence(chosen)
 
 
@@ -193,7 +195,7 @@ def over_seeds(function: Callable[..., float], log: bool, evidence: Evidence, **
     return dataclasses.replace(summarise(values, log, signs=True), note=note)
 
 
-def measured(name: str, evidence: Evidence, arguments: Settings) -> Effect:
+def measure_effect(name: str, evidence: Evidence, arguments: Settings) -> Effect:
     """Return the effect of a registered statistic. Raises `SettingError` if the name or the arguments are wrong."""
     chosen = STATISTICS[choose("claim: statistic", name, STATISTICS)]
     try:
@@ -285,7 +287,7 @@ def find_pairs(
     firsts, seconds = ([key for key, own in experiments.items() if matches(own, side)] for side in (of, to))
     pairs = [(a, b) for a in firsts for b in seconds if a != b and agree(experiments[a], experiments[b])]
     if not pairs:
-        raise Unlike("claim: pairs with", {"of": of, "to": to}, "must be one of those it needs, but are none")
+        raise RunMismatchError("claim: pairs with", {"of": of, "to": to}, "must be one of those it needs, but are none")
     return pairs
 
 

@@ -38,24 +38,24 @@ MUTED = "0.45"  # text about claims that are not the papers', and the papers' ow
 SYMBOLS = {"√(χ₁χ₂)": r"$\sqrt{\chi_1\chi_2}$", "χ₁": r"$\chi_1$", "χ₂": r"$\chi_2$"}  # the font has no subscripts
 
 
-def judged(context: Context) -> pd.DataFrame:
+def judge_claims(context: Context) -> pd.DataFrame:
     """Judge all claims; both the table and the figure are made from the result."""
     return claims.table(context.claims, context.frames).assign(format=migrations.FORMAT)
 
 
-@drawn_from(judged)
+@drawn_from(judge_claims)
 def verdicts(numbers: pd.DataFrame, _: Context) -> Table:
     """Return a table of all claims with their verdicts, each followed by its parts with effect and threshold."""
     return claims.as_table(numbers.fillna({"reason": ""}))
 
 
-@drawn_from(judged)
+@drawn_from(judge_claims)
 def effects(numbers: pd.DataFrame, _: Context) -> Canvas:
     """Plot the part that decided each claim: mean, interval, threshold and claimed range; one panel per unit.
 
     Claims that were not run are left out, unless none was run. Hollow markers show claims with parts that were not run.
     """
-    decided = pd.DataFrame([{"in_part": False} | claims.so_far(parts) for parts in claims.by_claim(numbers)])
+    decided = pd.DataFrame([{"in_part": False} | claims.describe_so_far(parts) for parts in claims.by_claim(numbers)])
     ran = decided[decided["verdict"] != claims.NOT_RUN]
     shown = decided if ran.empty else ran
     sides = [*map(claims.read_bounds, shown["threshold"])]

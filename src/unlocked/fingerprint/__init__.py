@@ -27,8 +27,8 @@ from typing import NamedTuple
 
 from unlocked.fingerprint import normal_form
 from unlocked.fingerprint.cache import Answers
-from unlocked.fingerprint.normal_form import Written
-from unlocked.fingerprint.source_index import LOOSE, Entry, Place, Source
+from unlocked.fingerprint.normal_form import NormalForm
+from unlocked.fingerprint.source_index import LOOSE, Definition, Entry, SourceIndex
 
 # Modules that handle settings and results but take no part in computing results.
 CARRIERS = (
@@ -58,26 +58,26 @@ class Reached(NamedTuple):
     """A piece of code with everything that it uses, directly or not."""
 
     digest: str
-    places: frozenset[Place]  # definitions that it uses
-    picks: frozenset[Place]  # registries of which it uses one entry, which a setting names
+    places: frozenset[Definition]  # definitions that it uses
+    picks: frozenset[Definition]  # registries of which it uses one entry, which a setting names
 
 
 class Code:
     """Computes digests of the code in one folder, and keeps what it has computed."""
 
     def __init__(self, folder: Path) -> None:
-        self.source = Source(folder)
+        self.source = SourceIndex(folder)
         self.written = functools.cache(self._written)
         self.reached = functools.cache(self._reached)
         self.added = functools.cache(self._added)
 
-    def _written(self, what: Place | Entry) -> Written:
+    def _written(self, what: Definition | Entry) -> NormalForm:
         """Return the normal form of a definition or of a registered entry."""
-        if isinstance(what, Place):
-            return normal_form.definition(self.source, what)
-        return normal_form.code(self.source, self.source.module(what.module), [what.node])
+        if isinstance(what, Definition):
+            return normal_form.normalise_definition(self.source, what)
+        return normal_form.normalise_nodes(self.source, self.source.module(what.module), [what.node])
 
-    def _reached(self, start: Place | Entry, without: frozenset[str]) -> Reached:
+    def _reached(self, start: Definition | Entry, without: frozenset[str]) -> Reached:
         """Return a definition or entry with everything that it uses, except the definitions in `without`."""
         first = self.written(start)
         texts, places, picks = {first.text}, set(first.uses), set(first.picks)
@@ -87,7 +87,7 @@ class Code:
             if carries(place.module) or ".".join(place) in without:
                 continue
             made = self.written(place)
-            new = {*made.uses, Place(place.module, LOOSE)} - places
+            new = {*made.uses, Definition(place.module, LOOSE)} - places
             texts.add(made.text)
             picks |= made.picks
             places |= new
@@ -111,7 +111,7 @@ class Code:
         """Return the pieces of code behind `entry` (a dotted path): its own, and those of registered entries in use."""
         module, _, name = entry.rpartition(".")
         found: dict[str, Reached] = {}
-        waiting: dict[str, Place | Entry] = {entry: Place(module, name)}
+        waiting: dict[str, Definition | Entry] = {entry: Definition(module, name)}
         while waiting:
             label, start = waiting.popitem()
             found[label] = self.reached(start, without)
@@ -135,13 +135,13 @@ def is_named(entry: Entry, named: Named) -> bool:
 @functools.cache
 def here() -> Code:
     """Return the code of this package."""
-    return Code(Path(__file__).parent)
+    return Code(Path(__file__).parents[1])
 
 
 @functools.cache
 def answers() -> Answers:
     """Return the cached digests of this package's code."""
-    return Answers(Path(__file__).parent)
+    return Answers(Path(__file__).parents[1])
 
 
 def is_edited() -> bool:

@@ -23,19 +23,19 @@ from unlocked._utils.atomic import atomically
 T = TypeVar("T")
 
 
-def place_of(folder: Path) -> Path:
+def cache_path(folder: Path) -> Path:
     """Return the path of the cache file for the modules in a folder, which depends on their content."""
     content = hashlib.sha256(sys.version.encode())
     for path in sorted(folder.rglob("*.py")):
         content.update(f"\0{path.relative_to(folder)}\0".encode() + path.read_bytes())
-    return cache.place_for(folder) / f"code-{content.hexdigest()[:16]}.json"
+    return cache.cache_folder(folder) / f"code-{content.hexdigest()[:16]}.json"
 
 
 class Answers:
     """Cached answers to questions about the modules in a folder."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.path = folder, place_of(folder)
+        self.folder, self.path = folder, cache_path(folder)
         self.known = self.read()
         self.new: dict[str, Any] = {}
         atexit.register(self.keep)
@@ -56,7 +56,7 @@ class Answers:
 
     def is_outdated(self) -> bool:
         """Return whether the source was edited since these answers were read."""
-        return place_of(self.folder) != self.path
+        return cache_path(self.folder) != self.path
 
     def keep(self) -> None:
         """Store new answers, together with those that other processes have stored meanwhile.

@@ -37,7 +37,7 @@ class Stale:
         return [f"{scale}: trained again: {cost}", *(f"  changed: {name}" for name in names)]
 
 
-def since(commit: str, runs: Mapping[str, Run]) -> Stale:
+def find_stale(commit: str, runs: Mapping[str, Run]) -> Stale:
     """Find the runs whose code changed since a commit, and what changed."""
     then = history.code_at(commit)
     if then is None:

@@ -37,10 +37,10 @@ from unlocked.fingerprint.source_index import git
 if TYPE_CHECKING:
     from unlocked.papers.run import Run
 
-TABLE = Path(__file__).with_suffix(".json")
+TABLE = Path(__file__).with_name("older_code.json")
 
 
-def agrees(provenance: Mapping[str, Any], run: Run) -> bool:
+def gives_same_results(provenance: Mapping[str, Any], run: Run) -> bool:
     """Return whether the code in a record's `provenance` gives the same results for `run` as today's code."""
     recorded = str(provenance["code"])
     if recorded == run.code:

@@ -19,36 +19,36 @@ import ast
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from unlocked.fingerprint.source_index import LOOSE, WHOLE, Module, Place, Source, defined, for_types
+from unlocked.fingerprint.source_index import LOOSE, WHOLE, Definition, Module, SourceIndex, defined_names, is_for_types
 
 SHOWN = ("title", "label", "colour")  # keywords of registrations that only tables and figures use
 UNREAD = ("ctx", "type_comment", "type_params", "kind", "annotation", "returns")  # fields without effect on results
 
 
 @dataclass
-class Written:
+class NormalForm:
     """Some code in its normal form, and what it uses."""
 
     text: str
-    uses: set[Place]  # definitions
-    picks: set[Place]  # registries of which it uses one entry, which a setting names
+    uses: set[Definition]  # definitions
+    picks: set[Definition]  # registries of which it uses one entry, which a setting names
 
 
-def definition(source: Source, place: Place) -> Written:
+def normalise_definition(source: SourceIndex, place: Definition) -> NormalForm:
     """Return the normal form of a definition, or of a module if the place is `WHOLE` or `LOOSE`."""
     module = source.module(place.module)
     if place.name not in (WHOLE, LOOSE):
-        return code(source, module, [module.definitions[place.name]])
-    rest = (node for node in module.body if not defined(node) and not [*source.registries(module, node)])
-    return code(source, module, module.body if place.name == WHOLE else rest)
+        return normalise_nodes(source, module, [module.definitions[place.name]])
+    rest = (node for node in module.body if not defined_names(node) and not [*source.registries(module, node)])
+    return normalise_nodes(source, module, module.body if place.name == WHOLE else rest)
 
 
-def code(source: Source, module: Module, nodes: Iterable[ast.AST]) -> Written:
+def normalise_nodes(source: SourceIndex, module: Module, nodes: Iterable[ast.AST]) -> NormalForm:
     """Return the normal form of some syntax-tree nodes of a module."""
     writer = Writer(source, module)
     for node in nodes:
         writer.write(node)
-    return Written(" ".join(writer.words), writer.uses, writer.picks)
+    return NormalForm(" ".join(writer.words), writer.uses, writer.picks)
 
 
 class Writer:
@@ -57,11 +57,11 @@ class Writer:
     A method named like a type of node writes nodes of that type; `fields` writes all others.
     """
 
-    def __init__(self, source: Source, module: Module) -> None:
+    def __init__(self, source: SourceIndex, module: Module) -> None:
         self.source, self.module = source, module
         self.words: list[str] = []
-        self.uses: set[Place] = set()
-        self.picks: set[Place] = set()
+        self.uses: set[Definition] = set()
+        self.picks: set[Definition] = set()
         self.unseen: tuple[str, ...] = ()  # keywords to leave out at the moment
         self.local: frozenset[str] = frozenset()  # arguments and variables of the function that is being written
 
@@ -72,7 +72,7 @@ class Writer:
                 self.write(part)
         elif not isinstance(node, ast.AST):
             self.words.append(repr(node))
-        elif not unread(node):
+        elif not computes_nothing(node):
             getattr(self, type(node).__name__, self.fields)(node)
 
     def fields(self, node: ast.AST) -> None:
@@ -99,7 +99,7 @@ class Writer:
         adding = [call for _, call in self.source.registries(self.module, node)]
         self.named_otherwise(*(part for call in adding for part in getattr(call, "keywords", [])))
         self.write([one for one in node.decorator_list if one not in adding])
-        outside, self.local = self.local, self.local | set(local(node))
+        outside, self.local = self.local, self.local | set(local_names(node))
         self.fields(ast.FunctionDef(node.name, node.args, node.body, []))
         self.local = outside
 
@@ -172,7 +172,7 @@ class Writer:
         self.words.append(dotted)
 
 
-def local(function: ast.FunctionDef) -> Iterator[str]:
+def local_names(function: ast.FunctionDef) -> Iterator[str]:
     """Yield the names of a function's arguments and local variables."""
     for node in ast.walk(function):
         if isinstance(node, ast.arg):
@@ -181,8 +181,8 @@ def local(function: ast.FunctionDef) -> Iterator[str]:
             yield node.id
 
 
-def unread(node: ast.AST) -> bool:
+def computes_nothing(node: ast.AST) -> bool:
     """Return whether a node computes nothing. Imports count only where the imported names are used."""
     text = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
     bare = isinstance(node, ast.AnnAssign) and node.value is None
-    return text or bare or isinstance(node, (ast.Import, ast.ImportFrom, ast.Pass)) or for_types(node)
+    return text or bare or isinstance(node, (ast.Import, ast.ImportFrom, ast.Pass)) or is_for_types(node)

@@ -2,7 +2,7 @@
 
 `fingerprint` uses this to find the code that a run depends on. Three terms:
 
-- A `Place` is a top-level definition, such as the function `build` of `unlocked.gossip.topology`.
+- A `Definition` is a top-level definition, such as the function `build` of `unlocked.gossip.topology`.
 - A registry is a top-level dictionary of things that settings name, such as `GRAPHS` in the same module.
 - An `Entry` is one entry of a registry, such as the function `ring`, which the decorator `@graph("ring")` adds.
 """
@@ -19,7 +19,10 @@ from typing import NamedTuple
 
 PACKAGE = "unlocked"
 INNER = ("body", "orelse", "handlers", "finalbody", "cases")  # fields of a statement that can contain statements
-WHOLE, LOOSE = "*", ""  # names of a `Place`: the whole module; its statements that neither define nor register anything
+WHOLE, LOOSE = (
+    "*",
+    "",
+)  # names of a `Definition`: the whole module; its statements that neither define nor register anything
 
 
 def git(*words: str) -> bytes | None:
@@ -28,7 +31,7 @@ def git(*words: str) -> bytes | None:
     It works whoever owns the checkout. A repository in a folder above it belongs to another project (this code may be
     an unpacked archive) and is ignored.
     """
-    root = Path(__file__).resolve().parents[2]
+    root = Path(__file__).resolve().parents[3]
     around = os.environ | {"GIT_CEILING_DIRECTORIES": str(root.parent)}
     line = ["git", "-c", f"safe.directory={root}", *words]
     try:
@@ -37,7 +40,7 @@ def git(*words: str) -> bytes | None:
         return None
 
 
-class Place(NamedTuple):
+class Definition(NamedTuple):
     """A top-level definition of a module. `name` can also be `WHOLE` or `LOOSE`."""
 
     module: str
@@ -47,29 +50,29 @@ class Place(NamedTuple):
 class Entry(NamedTuple):
     """An entry of a registry, which is a dictionary at the top level of a module."""
 
-    registry: Place
+    registry: Definition
     name: str
     module: str
     node: ast.AST
 
 
-def for_types(node: ast.AST) -> bool:
+def is_for_types(node: ast.AST) -> bool:
     """Return whether a statement is `if TYPE_CHECKING:`, whose body only type checkers read."""
     return isinstance(node, ast.If) and isinstance(node.test, ast.Name) and node.test.id == "TYPE_CHECKING"
 
 
-def statements(body: Iterable[ast.AST]) -> Iterator[ast.AST]:
+def walk_statements(body: Iterable[ast.AST]) -> Iterator[ast.AST]:
     """Yield statements and, recursively, the statements inside them, except those for type checkers."""
     for node in body:
-        if not for_types(node):
+        if not is_for_types(node):
             yield node
             for part in INNER:
-                yield from statements(inner if isinstance(inner := getattr(node, part, ()), list) else ())
+                yield from walk_statements(inner if isinstance(inner := getattr(node, part, ()), list) else ())
 
 
-def imported(body: Iterable[ast.AST]) -> Iterator[tuple[str, str]]:
+def list_imports(body: Iterable[ast.AST]) -> Iterator[tuple[str, str]]:
     """Yield (name, dotted path) for everything that some statements import."""
-    for node in statements(body):
+    for node in walk_statements(body):
         if isinstance(node, ast.ImportFrom) and node.module:
             yield from ((alias.asname or alias.name, f"{node.module}.{alias.name}") for alias in node.names)
         elif isinstance(node, ast.Import):
@@ -78,7 +81,7 @@ def imported(body: Iterable[ast.AST]) -> Iterator[tuple[str, str]]:
             yield from ((top, top) for top in tops)
 
 
-def defined(node: ast.AST) -> list[str]:
+def defined_names(node: ast.AST) -> list[str]:
     """Return the names that a top-level statement defines, also inside `if` or `try`."""
     if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)):
         return [node.name]
@@ -86,7 +89,7 @@ def defined(node: ast.AST) -> list[str]:
         targets = node.targets if isinstance(node, ast.Assign) else [node.target]
         parts = [part for target in targets for part in getattr(target, "elts", [target])]
         return [part.id for part in parts if isinstance(part, ast.Name)]
-    return [name for part in statements([node]) if part is not node for name in defined(part)]
+    return [name for part in walk_statements([node]) if part is not node for name in defined_names(part)]
 
 
 class Module:
@@ -104,19 +107,21 @@ class Module:
     @cached_property
     def definitions(self) -> dict[str, ast.stmt]:
         """The statement that defines each top-level name."""
-        return {name: node for node in self.body if not for_types(node) for name in defined(node)}
+        return {name: node for node in self.body if not is_for_types(node) for name in defined_names(node)}
 
     @cached_property
     def names(self) -> dict[str, str]:
         """The dotted path that each name in this module stands for: its definitions, and imports at any level."""
-        types = [part for node in self.body if isinstance(node, ast.If) and for_types(node) for part in node.body]
-        return dict(imported([*types, *self.body])) | {name: f"{self.name}.{name}" for name in self.definitions}
+        types = [part for node in self.body if isinstance(node, ast.If) and is_for_types(node) for part in node.body]
+        return dict(list_imports([*types, *self.body])) | {name: f"{self.name}.{name}" for name in self.definitions}
 
     @cached_property
     def imports(self) -> set[str]:
         """Dotted paths of everything that the module imports at run time, and of the packages that contain it."""
-        paths = {path for _, path in imported(self.body)}
-        paths |= {alias.name for node in statements(self.body) if isinstance(node, ast.Import) for alias in node.names}
+        paths = {path for _, path in list_imports(self.body)}
+        paths |= {
+            alias.name for node in walk_statements(self.body) if isinstance(node, ast.Import) for alias in node.names
+        }
         if "iter_modules(__path__)" in self.text:  # a package that imports every module in its folder
             paths |= {f"{self.name}.{path.stem}" for path in self.path.parent.glob("[!_]*.py")}
         return {
@@ -137,7 +142,7 @@ class Module:
         return filled
 
 
-class Source:
+class SourceIndex:
     """The source code of the package in `folder`, which may be another version than the running one."""
 
     def __init__(self, folder: Path) -> None:
@@ -161,7 +166,7 @@ class Source:
         assert found is not None, name
         return found
 
-    def place(self, dotted: str) -> Place | None:
+    def place(self, dotted: str) -> Definition | None:
         """Return the definition that a dotted path refers to, or None if it is outside of the package.
 
         Imports are followed: `unlocked.gossip.simulator.mix_` is defined in `unlocked.gossip.momentum`. For a name that
@@ -173,9 +178,9 @@ class Source:
             return None
         module, rest = self.module(".".join(parts[:length])), parts[length:]
         if not rest or rest[0] not in module.names:
-            return Place(module.name, WHOLE)
+            return Definition(module.name, WHOLE)
         if rest[0] in module.definitions:
-            return Place(module.name, rest[0])
+            return Definition(module.name, rest[0])
         path = ".".join([module.names[rest[0]], *rest[1:]])
         return None if path == dotted else self.place(path)
 
@@ -190,7 +195,7 @@ class Source:
                 waiting += module.imports
         return tuple(sorted(reached))
 
-    def filled_by(self, module: Module, call: ast.AST) -> Place | None:
+    def filled_by(self, module: Module, call: ast.AST) -> Definition | None:
         """Return the registry to which a decorator or a top-level call adds an entry, or None."""
         function = call.func if isinstance(call, ast.Call) else call
         if not isinstance(function, (ast.Name, ast.Attribute)):
@@ -198,9 +203,9 @@ class Source:
         first, *rest = ast.unparse(function).split(".")
         place = self.place(".".join([module.names.get(first, first), *rest]))
         registry = self.module(place.module).fillers.get(place.name) if place else None
-        return Place(place.module, registry) if place and registry else None
+        return Definition(place.module, registry) if place and registry else None
 
-    def registries(self, module: Module, node: ast.AST) -> Iterator[tuple[Place, ast.AST]]:
+    def registries(self, module: Module, node: ast.AST) -> Iterator[tuple[Definition, ast.AST]]:
         """Yield each registry to which a top-level statement adds, with the decorator or call that does so."""
         for call in [node.value] if isinstance(node, ast.Expr) else getattr(node, "decorator_list", []):
             if registry := self.filled_by(module, call):
@@ -214,7 +219,7 @@ class Source:
                 texts = [part.value for part in ast.walk(call) if isinstance(part, ast.Constant)]
                 yield Entry(registry, getattr(node, "name", str(texts[0]) if texts else ""), name, node)
 
-    def listed(self, registry: Place) -> Iterator[Entry]:
+    def listed(self, registry: Definition) -> Iterator[Entry]:
         """Yield the entries of a registry that is written as a dictionary literal."""
         value = getattr(self.module(registry.module).definitions[registry.name], "value", None)
         if isinstance(value, ast.Dict):

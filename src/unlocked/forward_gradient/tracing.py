@@ -19,14 +19,10 @@ import torch
 from torch import Tensor, fx, nn
 from torch.utils.checkpoint import checkpoint
 
-from unlocked._compat.plain_tracing import REMEDY as REMEDY
-from unlocked._compat.plain_tracing import Tracer as Tracer
-from unlocked._compat.plain_tracing import part as part
-from unlocked._compat.plain_tracing import traced as traced
+from unlocked._compat.plain_tracing import REMEDY
 from unlocked.errors import SettingError, choose, named
 from unlocked.forward_gradient import recording, stretches
 from unlocked.forward_gradient.recording import Answers, Recording
-from unlocked.forward_gradient.recording import Whole as Whole
 from unlocked.forward_gradient.stretches import Path
 
 KEPT = 128  # paths; older ones are recorded again when they are needed

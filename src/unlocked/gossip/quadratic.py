@@ -8,12 +8,12 @@ from torch import Tensor
 
 from unlocked import seeding
 from unlocked.gossip.stationary import CURVATURES
-from unlocked.gossip.workers import Source
+from unlocked.gossip.workers import GradientSource
 
 BLOCK = 128  # steps for which noise is drawn at once
 
 
-class Quadratic(Source):
+class Quadratic(GradientSource):
     """Gradients of a quadratic loss that can have a different optimum for each worker, in float64.
 
     Worker i minimises `1/2 sum_k a_k (x_k - b_ik)^2` from gradients `a (x - b_i) + noise`. The curvatures `a` are

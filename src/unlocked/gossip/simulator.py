@@ -17,7 +17,7 @@ from torch import Tensor
 from unlocked import optim
 from unlocked.gossip.momentum import Constants, communicate_, descend_, mix_
 from unlocked.gossip.schedule import Schedule
-from unlocked.gossip.workers import Source
+from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd
 
 TOGETHER = 4096  # on CPU, the longest vectors for which several workers are updated in one operation
@@ -62,14 +62,14 @@ class Engine:
         self.losses = torch.zeros(2, dtype=torch.float64, device=start.device)
         self.total = self.losses[0]
 
-    def execute(self, events: Schedule, computing: np.ndarray, talking: np.ndarray, source: Source) -> None:
+    def execute(self, events: Schedule, computing: np.ndarray, talking: np.ndarray, source: GradientSource) -> None:
         """Execute one level of `events`, given the indices of its gradients and of its communications."""
         if len(talking):
             self.communicate(events.i[talking], events.j[talking], events.time[talking])
         if len(computing):
             self.compute(events.i[computing], events.time[computing], source)
 
-    def compute(self, workers: np.ndarray, times: np.ndarray, source: Source) -> None:
+    def compute(self, workers: np.ndarray, times: np.ndarray, source: GradientSource) -> None:
         """Take a gradient step of each of these workers, in groups that fit in the processor's cache."""
         elapsed, update = times - self.last[workers], self._compute_together if self.together else self._compute_apart
         for first in range(0, len(workers), self.most):
@@ -82,7 +82,7 @@ class Engine:
         self.losses[1] += len(workers)
 
     def _compute_together(
-        self, workers: np.ndarray, steps: list[int], elapsed: np.ndarray, rates: list[float], source: Source
+        self, workers: np.ndarray, steps: list[int], elapsed: np.ndarray, rates: list[float], source: GradientSource
     ) -> None:
         rows = self._rows(workers)
         x, x_tilde, m = (whole.index_select(0, rows) for whole in (self.x, self.x_tilde, self.m))
@@ -98,7 +98,7 @@ class Engine:
         self.total += losses.double().sum()
 
     def _compute_apart(
-        self, workers: np.ndarray, steps: list[int], elapsed: np.ndarray, rates: list[float], source: Source
+        self, workers: np.ndarray, steps: list[int], elapsed: np.ndarray, rates: list[float], source: GradientSource
     ) -> None:
         numbers = workers.tolist()
         for i, time in zip(numbers, elapsed.tolist(), strict=True):
@@ -111,7 +111,7 @@ class Engine:
             if self.read is not self.x:
                 self.read[i] = x
 
-    def _gradients(self, workers: list[int], steps: list[int], source: Source) -> Iterator[Tensor]:
+    def _gradients(self, workers: list[int], steps: list[int], source: GradientSource) -> Iterator[Tensor]:
         if self.batched:
             read = torch.index_select(self.read, 0, self._rows(workers), out=self.stack[: len(workers)])
             gradients, losses = source.stacked(workers, steps, read)

@@ -20,13 +20,13 @@ from unlocked.gossip.distributed.ledger import wide
 from unlocked.gossip.distributed.start import check_numbers, network, plain
 from unlocked.gossip.momentum import Constants, average_, mix_
 from unlocked.gossip.simulator import Engine, consensus
-from unlocked.gossip.workers import Source
+from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd
 
 Losses = Callable[[Tensor, Tensor], Tensor]  # (parameters (k, d), worker numbers (k,)) -> losses (k,)
 
 
-class Own(Source):
+class Own(GradientSource):
     """Gradients of a custom function that returns the losses of several workers at once."""
 
     def __init__(self, losses: Losses) -> None:

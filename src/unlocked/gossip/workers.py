@@ -134,7 +134,7 @@ class Streams:
         return data.train.batch_groups(torch.from_numpy(indices).long(), seeds)
 
 
-class Source:
+class GradientSource:
     """Base class of sources of gradients: networks on data, or a quadratic problem."""
 
     def stacked(self, workers: list[int], steps: list[int], vectors: Tensor) -> tuple[Tensor, Tensor]:
@@ -152,7 +152,7 @@ class Source:
         raise NotImplementedError
 
 
-class Networks(Source):
+class Networks(GradientSource):
     """Gradients of the workers' networks on their data.
 
     A single network serves all workers in turn: its parameters become views of the worker's row of `vectors`, its

@@ -18,7 +18,7 @@ from matplotlib import figure
 from matplotlib.transforms import Bbox
 from PIL import Image, PngImagePlugin
 
-from unlocked._utils.atomic import atomically as atomically
+from unlocked._utils.atomic import atomically
 from unlocked.items import latex, style
 from unlocked.items.context import Context
 from unlocked.items.table import Table

@@ -1,6 +1,6 @@
 """The registry of papers.
 
-The artifact layer (`cli`, `artifact/`, `report/`) contains nothing specific to one paper; it looks papers up here.
+The packages from `planning` up contain nothing specific to one paper; they look papers up here.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ R = TypeVar("R", bound="Run")
 
 
 @dataclass(frozen=True)
-class Estimate:
+class CostEstimate:
     """The expected cost of a run, for schedulers and readers. Accurate to a factor of about two."""
 
     gradients: int
@@ -118,7 +118,7 @@ class Data(Settings):
 
     @functools.cached_property
     def description(self) -> Description:
-        """Properties of the data set: as published, or as found on disk if `Run.of_data_there` has set the folder."""
+        """Properties of the data set: as published, or as found on disk if `Run.with_local_data` has set the folder."""
         return DATASETS[self.name] if (root := vars(self).get("root")) is None else there(self.name, root)
 
     @property
@@ -233,7 +233,7 @@ class Run(Settings):
         """Return the readable part of the run's id, without the seed, e.g. `acid-ring-n64-r1`."""
         raise NotImplementedError
 
-    def estimate(self) -> Estimate:
+    def estimate(self) -> CostEstimate:
         """Estimate the time and memory that the run needs."""
         raise NotImplementedError
 
@@ -265,7 +265,7 @@ class Run(Settings):
         """Number of processes in which the run computes."""
         return 1
 
-    def of_data_there(self: R) -> R:
+    def with_local_data(self: R) -> R:
         """Return a copy of the run that computes epochs and cost from the images found on disk.
 
         The folder `runtime.data_root` may hold only a part of a data set.

@@ -46,7 +46,7 @@ def read_yaml(path: Path) -> dict[str, Any]:
     try:
         loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(path.read_text(encoding="utf-8"))
         node = loader.get_single_node()
-        for name in repeated(node):
+        for name in find_repeated_keys(node):
             say(f"{path}: {name} is set twice; the last value is used")
         values = loader.construct_document(node) if node else None
     except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
@@ -56,7 +56,7 @@ def read_yaml(path: Path) -> dict[str, Any]:
     return values
 
 
-def repeated(node: yaml.Node | None) -> Iterator[str]:
+def find_repeated_keys(node: yaml.Node | None) -> Iterator[str]:
     """Yield the keys that occur more than once in a mapping, for all mappings in a YAML document."""
     waiting, seen = [node], set[int]()
     while waiting:
@@ -83,10 +83,10 @@ def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
             merged = OmegaConf.merge(merged, OmegaConf.from_dotlist([text]))
         except Exception as error:  # the parser of values raises errors of many types
             raise SettingError("override", text, one_line(error)) from None
-    return container(merged)
+    return to_plain(merged)
 
 
-def container(values: Any) -> dict[str, Any]:
+def to_plain(values: Any) -> dict[str, Any]:
     """Convert OmegaConf values to plain ones and resolve references. Raises `SettingError` for a broken reference."""
     try:
         resolved = OmegaConf.to_container(values, resolve=True)
@@ -107,7 +107,7 @@ def resolver(scale: Scale) -> Callable[[Mapping[str, Any]], dict[str, Any]]:
 
     @functools.cache
     def found(text: str) -> Any:
-        return container(DictConfig({"value": LAST.sub(by_length, text)}, parent=known))["value"]
+        return to_plain(DictConfig({"value": LAST.sub(by_length, text)}, parent=known))["value"]
 
     def own(value: Any) -> Any:
         if isinstance(value, Mapping):
@@ -214,17 +214,17 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
     given: Any = OmegaConf.merge(written, from_dotlist(overrides))
     if "${scale." in str(written):  # as items.yaml refers to the scale; files of 0.1.0 did so, too
         given.scale = OmegaConf.merge({key: plain(build(paper.scale, {})) for key, paper in PAPERS.items()}, given)
-    values, idle = migrations.scale(container(given), path)
+    values, idle = migrations.upgrade_scale(to_plain(given), path)
     values.pop("scale", None)
     if idle:
         say(f"scale {name}: these settings have had no effect since 0.2.0: {', '.join(idle)}")
-    choices = paths.found(pilot_file(name))
-    chosen = migrations.opened(read_yaml(choices), choices) if choices.is_file() else {}
+    choices = paths.current_path(pilot_file(name))
+    chosen = migrations.check_format(read_yaml(choices), choices) if choices.is_file() else {}
     papers, cells = {}, {}
     for key, paper in PAPERS.items():
         with inside(key):
             papers[key] = build(paper.scale, values.pop(key, {}))
-            cells[key] = lr_sweep.cells(papers[key], chosen.get(key, {}))
+            cells[key] = lr_sweep.list_cells(papers[key], chosen.get(key, {}))
     return Scale(build(ScaleHead, values | {"name": name}), papers, cells, "format" not in written)
 
 
@@ -253,7 +253,7 @@ def read_recipes(paper: str) -> list[Recipe]:
     return recipes
 
 
-class Bases:
+class RunFactory:
     """Makes the runs of one paper: combines the settings that they share with the points of an item's grid."""
 
     def __init__(self, paper: Paper, scale: Scale, runtime: Mapping[str, Any]) -> None:
@@ -264,9 +264,11 @@ class Bases:
         known = frozenset().union(*(dotted(kind) for kind in paper.kinds))
         if scale.of_0_1_0:
             gone = {
-                key: value for key, value in shared.items() if key not in known and key in migrations.had(paper.key)
+                key: value
+                for key, value in shared.items()
+                if key not in known and key in migrations.legacy_setting_names(paper.key)
             }
-            migrations.refuse_ended(paper.kinds[0], gone)
+            migrations.refuse_removed(paper.kinds[0], gone)
             shared = {key: value for key, value in shared.items() if key not in gone}
         shared = {key: migrations.RENAMED.get((key, str(value)), value) for key, value in shared.items()}
         for key in shared:
@@ -290,8 +292,8 @@ class Bases:
         if kind not in self._of_kind:
             self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in dotted(kind)}
         settings = self._of_kind[kind] | self._recipe(kind, self._of_kind[kind] | point) | point
-        run, _ = fitted(kind, settings, () if self.scale.of_0_1_0 else point)
-        return run if "optim.lr" in point else lr_sweep.tuned(run, self.scale.cells[self.paper.key])
+        run, _ = build_run_dropping_unused(kind, settings, () if self.scale.of_0_1_0 else point)
+        return run if "optim.lr" in point else lr_sweep.with_chosen_rate(run, self.scale.cells[self.paper.key])
 
     def _recipe(self, kind: type[Run], settings: Mapping[str, Any]) -> dict[str, Any]:
         """Return what the paper's recipes set for a run with these settings, except what the scale sets itself."""
@@ -300,9 +302,9 @@ class Bases:
         return {key: value for key, value in changes.items() if key in dotted(kind) and key not in self._of_scale}
 
 
-def made(kind: type[Run], flat: Mapping[str, Any]) -> Run:
+def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
     """Make a run from settings with dotted names. Raises `SettingError` for one that this kind of run does not have."""
-    migrations.refuse_ended(kind, flat)
+    migrations.refuse_removed(kind, flat)
     for key, value in flat.items():
         if key not in dotted(kind):
             beside = [name for name in dotted(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
@@ -313,15 +315,15 @@ def made(kind: type[Run], flat: Mapping[str, Any]) -> Run:
     return build(kind, nest(flat))
 
 
-def fitted(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]) -> tuple[Run, list[str]]:
-    """Make a run as `made` does, without the settings that have no effect together with the others.
+def build_run_dropping_unused(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]) -> tuple[Run, list[str]]:
+    """Make a run as `build_run` does, without the settings that have no effect together with the others.
 
     Returns the run and the names of the settings that were left out. Those in `typed` are an error instead.
     """
     kept, idle = dict(flat), list[str]()
     while True:
         try:
-            return made(kind, kept), idle
+            return build_run(kind, kept), idle
         except IdleSetting as error:
             if error.setting in typed or error.setting not in kept:
                 raise
@@ -334,7 +336,7 @@ def first_line(kind: type) -> str:
     return str(kind.__doc__).splitlines()[0].rstrip(".")
 
 
-def kind_in(flat: dict[str, Any]) -> type[Run]:
+def pop_kind(flat: dict[str, Any]) -> type[Run]:
     """Return the kind of run that settings with dotted names describe, and remove the key `paper` from them."""
     return PAPERS[choose("paper", flat.pop("paper", None), PAPERS)].kind_of(flat)
 
@@ -342,18 +344,18 @@ def kind_in(flat: dict[str, Any]) -> type[Run]:
 def run_from(values: Mapping[str, Any]) -> Run:
     """Make a run from nested or dotted settings, which include the key `paper`."""
     flat = flatten(values)
-    return made(kind_in(flat), flat)
+    return build_run(pop_kind(flat), flat)
 
 
-def stored_run(values: Mapping[str, Any], changes: Mapping[str, Any], where: Path) -> tuple[Run, list[str]]:
+def build_stored_run(values: Mapping[str, Any], changes: Mapping[str, Any], where: Path) -> tuple[Run, list[str]]:
     """Make a run from the settings file of any release, with `changes` (by dotted name) applied.
 
     Returns the run and the names of stored settings that were left out because they have no effect on it.
     """
-    flat = {**flatten(migrations.opened(values, where)), **changes}
-    kind = kind_in(flat)
+    flat = {**flatten(migrations.check_format(values, where)), **changes}
+    kind = pop_kind(flat)
     flat, gone = migrations.without_idle(kind, flat, changes)
-    run, idle = fitted(kind, flat, changes)
+    run, idle = build_run_dropping_unused(kind, flat, changes)
     return run, [*gone, *idle]
 
 
@@ -368,7 +370,7 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
         runtime: how to execute the run, e.g. `["device=cuda"]`. Settings that its kind does not have are ignored.
     """
     typed = from_dotlist(changes)
-    run, idle = stored_run(container(OmegaConf.merge(read_yaml(path), typed)), flatten(typed), path)
+    run, idle = build_stored_run(to_plain(OmegaConf.merge(read_yaml(path), typed)), flatten(typed), path)
     if idle:
         say(f"{path}: ignored, because they have no effect on this run: {', '.join(idle)}")
     if not (asked := flatten(from_dotlist(runtime))):

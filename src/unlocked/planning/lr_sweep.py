@@ -61,20 +61,20 @@ class Cell:
             yield {**self.point, "optim.lr": rate, "seed": seed}
 
 
-def cells(own: PaperScale, chosen: Mapping[str, Any]) -> list[Cell]:
-    """Return the cells of a paper's sweep, in the order in which `tuned` tries them.
+def list_cells(own: PaperScale, chosen: Mapping[str, Any]) -> list[Cell]:
+    """Return the cells of a paper's sweep, in the order in which `with_chosen_rate` tries them.
 
     `chosen` is the paper's part of `configs/pilot/<scale>.yaml`.
     """
     regimes = {name: build(PilotRegime, values) for name, values in own.pilot.regimes.items()}
     return [
-        cell_of(own, name, method, regime, chosen)
+        build_cell(own, name, method, regime, chosen)
         for name, regime in regimes.items()
         for method in regime.methods or own.pilot.methods
     ]
 
 
-def cell_of(own: PaperScale, called: str, method: str, regime: PilotRegime, chosen: Mapping[str, Any]) -> Cell:
+def build_cell(own: PaperScale, called: str, method: str, regime: PilotRegime, chosen: Mapping[str, Any]) -> Cell:
     """Return the cell of a method in the training setup named `called`, with the stored choice if there is one."""
     name, settings = f"{called}/{method}", regime_of(own, called)
     values = flatten(own.pilot.methods[choose("pilot.methods", method, own.pilot.methods)])
@@ -97,7 +97,7 @@ def regime_of(own: PaperScale, name: str) -> dict[str, Any]:
     return flatten(own.regimes[choose("regime", name, own.regimes)])
 
 
-def tuned(run: Run, of_paper: Iterable[Cell]) -> Run:
+def with_chosen_rate(run: Run, of_paper: Iterable[Cell]) -> Run:
     """Return the run with the learning rate chosen for its method.
 
     The first matching cell with a stored choice decides. If there is none, the run is returned unchanged.

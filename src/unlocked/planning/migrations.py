@@ -28,7 +28,7 @@ SINCE = "was removed in 0.2.0, see CHANGELOG.md"
 # In 0.1.0 every run of a paper had all of the paper's settings, and both papers had the same settings in these groups.
 GROUPS = ("data.", "model.", "optim.", "evaluation.", "runtime.")
 # Removed settings, with the values that are equivalent to what this version does. None: any value is.
-ENDED: dict[str, tuple[Any, ...] | None] = {
+REMOVED: dict[str, tuple[Any, ...] | None] = {
     "owed": ("poisson",),
     "clock.trace": (None,),
     "clock.away_share": (0,),
@@ -36,7 +36,7 @@ ENDED: dict[str, tuple[Any, ...] | None] = {
     "norm": ("batch",),
     "per_sample_method": ("auto", "tangents"),
 }
-ENDED_VALUES = {  # removed values of existing settings; one paper still has large_batch, the other one step
+REMOVED_VALUES = {  # removed values of existing settings; one paper still has large_batch, the other one step
     "clock.law": ["trace"],
     "data.augmentation": ["crop"],
     "optim.schedule": ["large_batch", "step"],
@@ -104,28 +104,28 @@ class Metrics(dict[str, Any]):
         return self[METRICS[name]]
 
 
-class Newer(DataError):
+class NewerFormatError(DataError):
     """Raised for data that a later version has stored."""
 
 
-class Ended(SettingError):
+class RemovedSettingError(SettingError):
     """Raised for a removed setting, or value, that had an effect in an earlier release."""
 
 
-def opened(values: Mapping[str, Any], where: Path | str, newest: int = FORMAT) -> dict[str, Any]:
-    """Return a stored mapping without its `format` entry. Raises `Newer` if this version does not know the format."""
+def check_format(values: Mapping[str, Any], where: Path | str, newest: int = FORMAT) -> dict[str, Any]:
+    """Return a stored mapping without its `format` entry. Raises `NewerFormatError` if this version does not know the format."""
     number = values.get("format", 1)
     if type(number) is not int or not 1 <= number <= newest:
-        raise Newer(f"{where}: has format {number!r}, and this version reads 1 to {newest}: update unlocked")
+        raise NewerFormatError(f"{where}: has format {number!r}, and this version reads 1 to {newest}: update unlocked")
     return {key: value for key, value in values.items() if key != "format"}
 
 
 @functools.cache
-def had(paper: str) -> frozenset[str]:
+def legacy_setting_names(paper: str) -> frozenset[str]:
     """Return the dotted names of the settings that release 0.1.0 accepted for every run of a paper."""
     specs = ((key, *own) for key, other in PAPERS.items() for kind in other.kinds for own in names(kind))
     own = {name for key, name, spec in specs if not spec.rule.later and (key == paper or name.startswith(GROUPS))}
-    return frozenset(own | ENDED.keys())
+    return frozenset(own | REMOVED.keys())
 
 
 def without_idle(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]) -> tuple[dict[str, Any], list[str]]:
@@ -134,24 +134,26 @@ def without_idle(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]
     Returns the remaining settings, in which renamed values have their new names, and the names of the removed settings.
     Settings that the user has `typed`, and unknown ones, remain, so that they are refused later.
     """
-    idle = [key for key in flat if key not in dotted(kind) and key in had(kind.paper) and key not in typed]
-    refuse_ended(kind, {key: flat[key] for key in idle})
+    idle = [
+        key for key in flat if key not in dotted(kind) and key in legacy_setting_names(kind.paper) and key not in typed
+    ]
+    refuse_removed(kind, {key: flat[key] for key in idle})
     kept = {key: RENAMED.get((key, str(value)), value) for key, value in flat.items() if key not in idle}
     return kept, idle
 
 
-def refuse_ended(kind: type[Run], flat: Mapping[str, Any]) -> None:
-    """Raise `Ended` for the first removed setting or value that had an effect."""
+def refuse_removed(kind: type[Run], flat: Mapping[str, Any]) -> None:
+    """Raise `RemovedSettingError` for the first removed setting or value that had an effect."""
     for key, value in flat.items():
-        gone = key in ENDED and (same := ENDED[key]) is not None and value not in same
-        if not gone and value in ENDED_VALUES.get(key, ()) and key in dotted(kind):
+        gone = key in REMOVED and (same := REMOVED[key]) is not None and value not in same
+        if not gone and value in REMOVED_VALUES.get(key, ()) and key in dotted(kind):
             gone = value not in (dict(names(kind))[key].rule.allowed() or ())
         if gone:
-            raise Ended(key, value, SINCE)
+            raise RemovedSettingError(key, value, SINCE)
 
 
 @dataclass(frozen=True)
-class EndedRun(Run):
+class UnsupportedRun(Run):
     """A run of an earlier release that this version cannot train. Its settings are kept as they were stored."""
 
     paper: ClassVar[str] = "ended"
@@ -164,7 +166,7 @@ class EndedRun(Run):
         return {key: value for key, value in self.stored.items() if key != "runtime"}
 
 
-def summary(stored: dict[str, Any], run: Run | None) -> dict[str, Any]:
+def upgrade_summary(stored: dict[str, Any], run: Run | None) -> dict[str, Any]:
     """Convert the summary of a record to the current format.
 
     Only summaries of release 0.1.0 change, which have no digest: the same settings had another id and hash there, and
@@ -173,7 +175,7 @@ def summary(stored: dict[str, Any], run: Run | None) -> dict[str, Any]:
     if run is None or "digest" in stored:
         return stored
     metrics = {METRICS.get(name, name): value for name, value in stored["metrics"].items()}
-    own = {} if isinstance(run, EndedRun) else {"run_id": run.id, "config_hash": run.hash}
+    own = {} if isinstance(run, UnsupportedRun) else {"run_id": run.id, "config_hash": run.hash}
     return stored | own | {"metrics": metrics}
 
 
@@ -217,14 +219,14 @@ def renumber_value(paper: str, value: Mapping[str, str]) -> dict[str, str]:
     return dict(value)
 
 
-def scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any], list[str]]:
+def upgrade_scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any], list[str]]:
     """Convert the values in a scale file to the current format.
 
     Returns the values, and the names of those that no longer have an effect. In 0.1.0 all papers had the same values,
     `runs_per_job` set the number of runs in a job, and values that are lists were wrapped in a second list. Only files
     of 0.1.0 have `runs_per_job`; to these, its defaults for trainings apply.
     """
-    own = opened(values, where, SCALE_FORMAT)
+    own = check_format(values, where, SCALE_FORMAT)
     is_first = own.pop("runs_per_job", None) is not None
     idle = ["runs_per_job"] * is_first
     for key, paper in PAPERS.items():
@@ -232,12 +234,12 @@ def scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any], list[
             values = own.get(key) or {}
             own[key] = {**values, "training": nest(TRAINING[key] | flatten(values.get("training") or {}))}
         if isinstance(part := own.get(key), Mapping):
-            own[key], more = part_of_scale(paper.scale, part, [other.scale for other in PAPERS.values()])
+            own[key], more = upgrade_scale_part(paper.scale, part, [other.scale for other in PAPERS.values()])
             idle += [f"{key}.{name}" for name in more]
     return own, idle
 
 
-def part_of_scale(
+def upgrade_scale_part(
     cls: type[Settings], values: Mapping[str, Any], others: Iterable[type[Settings]]
 ) -> tuple[dict[str, Any], list[str]]:
     """Convert one paper's part of a scale. Returns its values, and the names of those that only `others` have."""
@@ -247,20 +249,20 @@ def part_of_scale(
     for name, value in values.items():
         if name in known and known[name].nested and isinstance(value, Mapping):
             nested = [spec.kind for other in others for spec in specs(other) if spec.name == name]
-            kept[name], more = part_of_scale(known[name].kind, value, nested)
+            kept[name], more = upgrade_scale_part(known[name].kind, value, nested)
             idle += [f"{name}.{one}" for one in more]
         elif name not in idle:
             kept[name] = value[0] if isinstance(value, list) and [type(one) for one in value] == [list] else value
     return kept, idle
 
 
-def table(rows: pd.DataFrame, where: Path, **missing: Any) -> pd.DataFrame:
+def upgrade_table(rows: pd.DataFrame, where: Path, **missing: Any) -> pd.DataFrame:
     """Return a stored table with the columns `missing` (name=value) added where the table does not have them."""
-    opened({"format": int(max(rows.get("format", [1]), default=1))}, where)
+    check_format({"format": int(max(rows.get("format", [1]), default=1))}, where)
     return rows.assign(**{name: value for name, value in missing.items() if name not in rows})
 
 
-def item(stem: Path, kind: str) -> dict[str, Any]:
+def read_item_of_0_1_0(stem: Path, kind: str) -> dict[str, Any]:
     """Read the figure or table of an item that release 0.1.0 wrote, which has no `<stem>.json`.
 
     A figure's size comes from its PNG file, a table's contents from its Markdown file.

@@ -21,13 +21,12 @@ from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale, Run
 from unlocked.planning import captions, config, lr_sweep, published
-from unlocked.planning.config import CONFIGS, Bases, Scale, read_yaml, runtime_names
+from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
 from unlocked.settings import Settings, build, flatten, inside, setting
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 UNITS = ("ratio", "percentage points", "exponent", "cosine", "rank correlation")
 PANELS = ("over_epochs", "over_time", "over_log_time", "final")
-NETS = captions.NETS
 CLAIM_VALUE = re.compile(r"\$\{claim\.(\w+)\}")
 Resolved = Callable[[Mapping[str, Any]], dict[str, Any]]  # `config.resolver`
 SUFFIXES = {"figure": ("pdf", "png", "svg", "csv", "json"), "table": ("md", "tex", "csv", "json")}
@@ -215,7 +214,7 @@ class Item:
 
 
 @dataclass(frozen=True)
-class Batch:
+class Job:
     """The job that trains a run. In earlier versions, a job could train several runs."""
 
     paper: str
@@ -297,9 +296,9 @@ class Plan:
             lr_sweep.check_seeds(head.pilot_seeds, [*head.seeds, *head.claim_seeds, *head.more_seeds])
         return {cell.name: [self._add(paper, point) for point in cell.points(head.pilot_seeds)] for cell in cells}
 
-    def _base(self, paper: str) -> Bases:
+    def _base(self, paper: str) -> RunFactory:
         """Return the settings shared by a paper's runs. Invalid ones are refused even if nothing is trained."""
-        base = Bases(PAPERS[paper], self.scale, self._runtime_of(paper))
+        base = RunFactory(PAPERS[paper], self.scale, self._runtime_of(paper))
         with inside(f"{paper}.training"):
             base.run({})
         return base
@@ -430,7 +429,7 @@ class Plan:
         """Add the run of a grid point if it is new, and return its id."""
         key = (paper, *sorted((name, str(value)) for name, value in point.items()))
         if key not in self._ids:
-            run = self._bases[paper].run(point).of_data_there()
+            run = self._bases[paper].run(point).with_local_data()
             self._ids[key] = run.id
             self.runs.setdefault(run.id, run)
         return self._ids[key]
@@ -453,11 +452,11 @@ class Plan:
         return [item.name for item in self.wanted_by.get(run, ())]
 
     @functools.cached_property
-    def batches(self) -> dict[str, Batch]:
+    def batches(self) -> dict[str, Job]:
         """The jobs by id, for programs written for earlier versions."""
-        return {run.hash[:8]: Batch(run.paper, run.hash[:8], (name,)) for name, run in self.runs.items()}
+        return {run.hash[:8]: Job(run.paper, run.hash[:8], (name,)) for name, run in self.runs.items()}
 
-    def batches_of(self, runs: Iterable[str]) -> list[Batch]:
+    def batches_of(self, runs: Iterable[str]) -> list[Job]:
         """Return the jobs that train these runs."""
         return [batch for batch in self.batches.values() if not {*runs}.isdisjoint(batch.runs)]
 
@@ -508,11 +507,11 @@ class Plan:
         }  # fmt: skip
 
 
-WHOLE: list[Plan] = []  # holds the workflow's plan if this process was preloaded with it
+PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was preloaded with it
 
 
-def planned(scale: str, overrides: Iterable[str], runtime: Mapping[str, Any], only: Iterable[str] | None) -> Plan:
+def get_plan(scale: str, overrides: Iterable[str], runtime: Mapping[str, Any], only: Iterable[str] | None) -> Plan:
     """Return the preloaded plan if it has these settings (it may hold more than `only`), else a new `Plan`."""
     wanted = scale, tuple(overrides), dict(runtime)
-    known = (plan for plan in WHOLE if (plan.scale.name, plan.overrides, plan.runtime) == wanted)
+    known = (plan for plan in PRELOADED if (plan.scale.name, plan.overrides, plan.runtime) == wanted)
     return next(known, None) or Plan(*wanted, only)

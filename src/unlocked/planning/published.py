@@ -5,7 +5,7 @@ the value and its deviation as printed, and the number of runs. Cells find our r
 
 In `configs/published/<paper>.csv`, users can add values to any table, by the labels of its rows and columns. Its
 columns are the item's id, the row and the column as printed, the value and its deviation, the source (paper, table,
-page), and `checked`: `no`, `yes`, or the date on which the value was compared with its source. A value without a source
+page), and `check_value`: `no`, `yes`, or the date on which the value was compared with its source. A value without a source
 is refused, and an unchecked one is not shown. Both files can be saved by any spreadsheet program.
 """
 
@@ -43,7 +43,7 @@ def read_cells(paper: str) -> tuple[TableCell, ...]:
 @functools.lru_cache(maxsize=8)
 def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
     cells = []
-    for number, row in csv_reader.read(path, "published cells", CELL_COLUMNS, ("value", "deviation", "runs")):
+    for number, row in csv_reader.read_rows(path, "published cells", CELL_COLUMNS, ("value", "deviation", "runs")):
         if not row["value"]:
             raise DataError(f"{path}, line {number}: has no value")
         settings = {name: _parse_setting(text) for name, text in row.items() if text and name not in CELL_COLUMNS}
@@ -61,7 +61,7 @@ def _parse_setting(text: str) -> Any:
     return int(number) if number.is_integer() else number
 
 
-def of_paper(paper: str) -> list[Value]:
+def read_user_values(paper: str) -> list[Value]:
     """Return the values that users added to a paper's tables, or an empty list if it has no file.
 
     Raises `DataError` with file and line for an invalid value.
@@ -78,16 +78,18 @@ def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
     times, so that a changed file is read again.
     """
     items, values = read_yaml(of), []
-    for number, cells in csv_reader.read(path, "published values", COLUMNS, ("value", "deviation")):
+    for number, cells in csv_reader.read_rows(path, "published values", COLUMNS, ("value", "deviation")):
         try:
-            values.append(migrations.renumber_value(path.stem, checked({name: cells[name] for name in COLUMNS}, items)))
+            values.append(
+                migrations.renumber_value(path.stem, check_value({name: cells[name] for name in COLUMNS}, items))
+            )
         except ValueError as error:  # includes SettingError
             raise DataError(f"{path}, line {number}: {error}") from None
     return tuple(values)
 
 
-def checked(line: Value, items: Iterable[str]) -> Value:
-    """Return a row with its `checked` entry in lower case, or raise `ValueError` if the row is invalid."""
+def check_value(line: Value, items: Iterable[str]) -> Value:
+    """Return a row with its `check_value` entry in lower case, or raise `ValueError` if the row is invalid."""
     if not line["source"]:
         raise ValueError(f"the value {line['value']} has no source")
     choose("item", line["item"], items)
@@ -101,17 +103,17 @@ def checked(line: Value, items: Iterable[str]) -> Value:
     return line | {"checked": when}
 
 
-def of_item(paper: str, item: str) -> list[Value]:
+def select_user_values(paper: str, item: str) -> list[Value]:
     """Return the published values for one item."""
-    return [value for value in of_paper(paper) if value["item"] == item]
+    return [value for value in read_user_values(paper) if value["item"] == item]
 
 
 def digest(paper: str, item: str) -> str:
     """Return a fingerprint of an item's published values."""
-    return fingerprint.digest(*map(repr, of_item(paper, item)))
+    return fingerprint.digest(*map(repr, select_user_values(paper, item)))
 
 
-def beside(table: Table, values: Sequence[Value]) -> Table:
+def add_published(table: Table, values: Sequence[Value]) -> Table:
     """Return the table with published values added, and notes about their sources.
 
     Each column for which there are values is followed by a column that shows them. If the table has that column

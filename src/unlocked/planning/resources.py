@@ -36,7 +36,7 @@ class Resources:
     task_gpus: int  # GPUs of the largest run if every process has its own
 
 
-def of_job(runs: Sequence[Run], attempt: int = 1) -> Resources:
+def estimate_job(runs: Sequence[Run], attempt: int = 1) -> Resources:
     """Return the resources for a job that trains `runs` one after the other.
 
     Memory and time grow with every attempt, so that a job that ran out of them can succeed when it is repeated.

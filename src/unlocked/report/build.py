@@ -19,9 +19,9 @@ from unlocked.settings import flatten
 from unlocked.store import record
 
 
-def records_there(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:
+def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:
     """Load the records of the runs with these ids. Runs without a readable record are left out."""
-    return list(record.readable(record.folder_of(results, plan.runs[name]) for name in names))
+    return list(record.load_readable(record.folder_of(results, plan.runs[name]) for name in names))
 
 
 def context_of(item: Item, plan: Plan, results: Path) -> Context:
@@ -30,10 +30,10 @@ def context_of(item: Item, plan: Plan, results: Path) -> Context:
     Every run needs a record, except for items about claims: claims without records are shown as not run.
     """
     if item.paper == CLAIMS:
-        records = records_there(item.runs, plan, results)
+        records = load_existing_records(item.runs, plan, results)
     else:
         records = [record.load(record.folder_of(results, plan.runs[name])) for name in item.runs]
-    return context(item, plan, record.frames(records))
+    return context(item, plan, record.to_frames(records))
 
 
 def context(item: Item, plan: Plan, frames: Frames) -> Context:
@@ -42,12 +42,12 @@ def context(item: Item, plan: Plan, frames: Frames) -> Context:
     return Context(
         name=item.name, title=item.title, caption=plan.caption(item) + rate + note_of_copies(frames.runs),
         scale=plan.scale.name, frames=frames, seeds=plan.scale.seeds, settings=plan.scale.papers.get(item.paper),
-        claims=plan.claims, planned=len(item.runs), label=item.config.label, rates=why_rates(item.paper, plan),
+        claims=plan.claims, planned=len(item.runs), label=item.config.label, rates=describe_rates(item.paper, plan),
         cells=item.cells, source=PAPERS[item.paper].source if item.paper in PAPERS else "",
     )  # fmt: skip
 
 
-def why_rates(paper: str, plan: Plan) -> str:
+def describe_rates(paper: str, plan: Plan) -> str:
     """Describe how the learning rates of a paper's runs were chosen, for the notes of tables."""
     if not any(cell.choice for cell in plan.scale.cells.get(paper, ())):
         own = plan.scale.papers.get(paper)
@@ -61,19 +61,19 @@ def why_rates(paper: str, plan: Plan) -> str:
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item, write its files to `figures/<scale>/<paper>/` and return their paths."""
     known = context_of(item, plan, results)
-    return output.save(made(item, known), item.stem(figures, plan.scale.name), known)
+    return output.save(draw_item(item, known), item.stem(figures, plan.scale.name), known)
 
 
-def made(item: Item, known: Context) -> output.Figure | Table:
+def draw_item(item: Item, known: Context) -> output.Figure | Table:
     """Draw the figure or make the table. Tables get extra columns with the values that the paper published."""
     drawn: output.Figure | Table = pkgutil.resolve_name(item.config.build)(known)
     if isinstance(drawn, Table):
-        return published.beside(drawn, published.of_item(item.paper, item.id))
+        return published.add_published(drawn, published.select_user_values(item.paper, item.id))
     return drawn
 
 
 @functools.cache
-def share() -> None:
+def preload() -> None:
     """Draw a small figure in all formats, so that forks of this process have fonts and file writers loaded."""
     from matplotlib.figure import Figure
 

@@ -20,7 +20,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import resources
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import Sources
-from unlocked.store.integrity import folder_of, summary_of
+from unlocked.store.integrity import folder_of, read_summary
 from unlocked.vision.networks import NETWORKS
 
 TAKEN = ["s", "cpu_time", "max_rss"]  # benchmark columns: wall and CPU time in seconds, peak memory in MB
@@ -41,9 +41,9 @@ def table(plan: Plan, results: Path) -> pd.DataFrame:
     # Snakemake cannot measure CPU time and memory of drawing, which happens in the preloaded process.
     drawn = drawn.assign(cpu_time=drawn["s"], max_rss=math.nan)
     read = {name: run for name, run in plan.runs.items() if plan.wanted_by[name]}
-    took = pd.concat([drawn, pd.DataFrame({name: taken(run, results) for name, run in read.items()}).T])
+    took = pd.concat([drawn, pd.DataFrame({name: costs_of_record(run, results) for name, run in read.items()}).T])
     costs = by_item(took, {name: [name, *item.runs] for name, item in plan.items.items()})
-    asked = [resources.of_job([plan.runs[run] for run in item.runs]) for item in plan.items.values()]
+    asked = [resources.estimate_job([plan.runs[run] for run in item.runs]) for item in plan.items.values()]
     places = ["GPU" if job.gpu else plural(job.threads, "core") for job in asked]
     return costs.assign(on=[*places, ", ".join(sorted(set(places)))])
 
@@ -58,12 +58,12 @@ def of_runs(sources: Sources) -> pd.DataFrame:
 def by_kind(sources: Sources) -> pd.DataFrame:
     """Return the number of runs, their median time and their core-hours for each kind of training."""
     took = sources.runs.runs["wall_seconds"]
-    seconds = took.groupby([trained(sources.plan.runs[name]) for name in took.index], sort=False)
+    seconds = took.groupby([kind_of_training(sources.plan.runs[name]) for name in took.index], sort=False)
     table = seconds.agg(["size", "median", "sum"]).assign(sum=seconds.sum() / 3600)
     return table.set_axis(["runs", "seconds of one (median)", "core-hours"], axis=1).rename_axis("what is trained")
 
 
-def trained(run: Run) -> str:
+def kind_of_training(run: Run) -> str:
     """Return the kind of training, on which a run's time depends most: its network, if any, or `forward gradients`."""
     if run.paper != "acid":
         return "forward gradients"
@@ -87,10 +87,10 @@ def by_item(took: pd.DataFrame, needs: Mapping[str, Sequence[str]]) -> pd.DataFr
     return pd.DataFrame.from_dict(rows, orient="index", columns=list(HEADER)).rename_axis("item")
 
 
-def taken(run: Run, results: Path) -> dict[str, float]:
+def costs_of_record(run: Run, results: Path) -> dict[str, float]:
     """Return the costs `TAKEN` of a run from its record, counting all its cores as busy throughout."""
     try:
-        summary = summary_of(folder := folder_of(results, run))
+        summary = read_summary(folder := folder_of(results, run))
     except OSError:
         raise DataError(f"{folder} has no record: build a figure or table that needs the run first") from None
     seconds = summary["durations"]["wall_seconds"]

@@ -27,7 +27,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import costs, overview
 from unlocked.report.runs_table import group
 from unlocked.report.sources import FIGURES, SUMS, Sources
-from unlocked.store.record import Record, frames
+from unlocked.store.record import Record, to_frames
 
 PICTURE = paths.ROOT / "docs" / "overview.png"
 
@@ -58,7 +58,7 @@ def finding(part: Mapping[str, Any]) -> str:
 
 def _sum_up(parts: list[dict[str, Any]]) -> str:
     """Return a claim's verdict, followed by those of its caveats."""
-    decided = claims.so_far(parts)
+    decided = claims.describe_so_far(parts)
     caveats = (f"{part['caveat']}: {part['verdict']}" for part in claims.caveats(parts))
     return "; ".join([decided["claim_verdict"] + " so far" * decided.get("in_part", False), *caveats])
 
@@ -73,7 +73,7 @@ def accuracies(sources: Sources) -> str:
 
 def in_blocks(sources: Sources) -> str:
     """Return accuracies of forward gradients on both data sets, with estimates in the activities and in the weights."""
-    photos, table, rows = frames(finished(photographs(), IN_8_BLOCKS)), sources.table(GUESSES_OF), []
+    photos, table, rows = to_frames(finished(photographs(), IN_8_BLOCKS)), sources.table(GUESSES_OF), []
     # In the weights, use only the estimates with one coefficient per tensor, not those with one per sample.
     usual = table["space"].ne("weight") | table["averaged"].eq(True)
     for label, chosen in IN_BLOCKS.items():
@@ -136,7 +136,7 @@ def finished(sources: Sources, *items: str) -> list[Record]:
 
 def by_method(sources: Sources, item: str = "acid_batch_norm") -> dict[str, pd.DataFrame]:
     """Return an item's finished ResNet-18 runs on the ring, keyed by method in the order of `ON_THE_RING`."""
-    known = frames(finished(sources, item))
+    known = to_frames(finished(sources, item))
     runs = {label: known.select(method=method, rate=rate).runs for label, (method, rate) in ON_THE_RING.items()}
     return {label: own for label, own in runs.items() if len(own)}
 
@@ -161,11 +161,11 @@ def verdicts_on_photographs(_: Sources) -> str:
     rows = [
         (
             f"{part['id']} {claims.KINDS[part['kind']]}".strip(),
-            claims.said(part).removeprefix("· "),
+            claims.label_part(part).removeprefix("· "),
             part["claimed"],
             finding(part),
             str(part["n"]),
-            f"*{theirs}*" if (theirs := claims.in_the_paper(part)) else "",
+            f"*{theirs}*" if (theirs := claims.format_printed_verdict(part)) else "",
         )
         for parts in claims.by_claim(judged)
         for part in parts
@@ -185,7 +185,7 @@ def still_missing(sources: Sources) -> str:
 
 def by_rate(sources: Sources) -> str:
     """Return accuracies of ResNet-18, a row per method and a column per learning rate."""
-    known, rows = frames(finished(sources, "acid_learning_rate")), []
+    known, rows = to_frames(finished(sources, "acid_learning_rate")), []
     rates = sorted(known.values("optim.lr"))
     for label, (method, rate) in ON_THE_RING.items():
         own = known.select(method=method, rate=rate)
@@ -200,7 +200,9 @@ def by_guess(sources: Sources) -> str:
     Cells with fewer seeds than the others state their number of seeds.
     """
     known = {data: finished(sources, item) for data, item in PHOTOGRAPHS.items()}
-    runs = pd.concat({data: tables.by_method(frames(own)).runs for data, own in known.items() if own}, names=["data"])
+    runs = pd.concat(
+        {data: tables.by_method(to_frames(own)).runs for data, own in known.items() if own}, names=["data"]
+    )
     shares = runs.groupby(["method", "data"], observed=True)["test_accuracy"]
     most = int(shares.size().max())
     texts = shares.agg(lambda own: over_seeds(own) + f" ({plural(len(own), 'seed')})" * (len(own) < most)).unstack()
@@ -309,23 +311,23 @@ def sums(sources: Sources) -> str:
 
 def current(path: Path) -> str:
     """Return the present text of a page, or an empty string if the file does not exist."""
-    return paths.found(path).read_text() if paths.found(path).is_file() else ""
+    return paths.current_path(path).read_text() if paths.current_path(path).is_file() else ""
 
 
 def stale(sources: Sources) -> list[Path]:
     """Return the files that do not match the shipped results. The picture is one of them if any table has changed."""
     old = [path for path, text in pages(sources).items() if current(path) != text]
-    return old + [PICTURE] * (SUMS in old or not paths.found(PICTURE).is_file())
+    return old + [PICTURE] * (SUMS in old or not paths.current_path(PICTURE).is_file())
 
 
 def write(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
     old, texts = stale(sources), pages(sources)
     for path in old:
-        paths.own(path).parent.mkdir(parents=True, exist_ok=True)
+        paths.writable_path(path).parent.mkdir(parents=True, exist_ok=True)
         if path == PICTURE:
-            blocks = frames(finished(photographs(), IN_8_BLOCKS))
-            draw_picture(overview.drawn(sources, photographs(), blocks), "png", {}, paths.own(path))
+            blocks = to_frames(finished(photographs(), IN_8_BLOCKS))
+            draw_picture(overview.drawn(sources, photographs(), blocks), "png", {}, paths.writable_path(path))
         else:
-            paths.own(path).write_text(texts[path])
-    return [*map(paths.own, old)]
+            paths.writable_path(path).write_text(texts[path])
+    return [*map(paths.writable_path, old)]

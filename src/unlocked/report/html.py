@@ -179,7 +179,7 @@ def verdict_rows(scales: Mapping[str, Sources]) -> list[dict[str, Any]]:
         by_scale = ran or every
         parts = next(iter(by_scale.values()))
         first = parts[0]
-        decided = {scale: claims.so_far(own) for scale, own in by_scale.items()}
+        decided = {scale: claims.describe_so_far(own) for scale, own in by_scale.items()}
         wanted = {scale: scales[scale].plan.claims.get(name) for scale in by_scale}
         row = {
             "id": name,

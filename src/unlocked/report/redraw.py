@@ -25,7 +25,7 @@ from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report import build as builds
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive
-from unlocked.store.record import Record, frames
+from unlocked.store.record import Record, to_frames
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
@@ -34,11 +34,11 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     records, stem = known_runs(item, sources), item.stem(Path(), sources.plan.scale.name)
     wanted = sources.runs.runs.index.intersection(item.runs) if item.paper == CLAIMS else item.runs
     if len(records) == len(wanted) and (records or not item.runs):  # claims can be judged by some of their runs
-        context = builds.context(item, sources.plan, frames(records))
-        made = builds.made(item, context)
+        context = builds.context(item, sources.plan, to_frames(records))
+        made = builds.draw_item(item, context)
     elif item.cells and not item.config.needs:  # final accuracies are in the table of runs; other cells say "not run"
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
-        made = builds.made(item, context)
+        made = builds.draw_item(item, context)
     elif (path := sources.found(stem.with_suffix(".csv"))).is_file():
         refuse_others(item, sources)
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
@@ -66,9 +66,9 @@ def refuse_others(item: Item, sources: Sources) -> None:
 def known_runs(item: Item, sources: Sources) -> list[Record]:
     """Return those of the item's runs, in its order, that are recorded here or were shipped with their histories."""
     runs = {name: sources.plan.runs[name] for name in item.runs}
-    found = {one.run_id: one for one in builds.records_there(runs, sources.plan, sources.results)}
+    found = {one.run_id: one for one in builds.load_existing_records(runs, sources.plan, sources.results)}
     missing = {name: run for name, run in runs.items() if name not in found}
-    found |= {one.run_id: one for one in archive.records(sources.shipped_runs, sources.results, missing)}
+    found |= {one.run_id: one for one in archive.read_records(sources.shipped_runs, sources.results, missing)}
     return [found[name] for name in runs if name in found]
 
 

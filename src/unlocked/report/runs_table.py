@@ -95,7 +95,7 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     path, plan = sources.shipped_runs if path == SHIPPED else path.with_suffix(".zip"), sources.plan
     if not path.is_file():
         raise DataError(f"{path}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
-    made = archive.take_up(path, sources.results, plan.runs)
+    made = archive.restore_records(path, sources.results, plan.runs)
     return f"{plural(len(made), 'run')} of {path} restored in {sources.results}"
 
 
@@ -115,8 +115,8 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
     if now.empty:
         raise DataError(f"{path}: none of the runs here is in it; to train one: unlocked train --runs ID --results DIR")
     level = ERROR / (len(now) * len(METRICS))
-    found = {name: judged(row, known, level) for name, row in now.iterrows()}
-    lines = [machines("there", known.loc[now.index]), machines("here", now)]
+    found = {name: compare_run(row, known, level) for name, row in now.iterrows()}
+    lines = [describe_machines("there", known.loc[now.index]), describe_machines("here", now)]
     lines += [f"{name}: {word}{more}" for name, (word, more) in found.items()]
     lines += accuracy_changes(now, known.loc[now.index])
     counts = Counter(word for word, _ in found.values())
@@ -142,7 +142,7 @@ def accuracy_changes(now: pd.DataFrame, then: pd.DataFrame) -> list[str]:
     ]
 
 
-def machines(where: str, runs: pd.DataFrame) -> str:
+def describe_machines(where: str, runs: pd.DataFrame) -> str:
     """Describe the machines that trained some runs; several are joined by `and`.
 
     For example: `here: AMD EPYC (family 23 model 49 AVX2), threads 1, python 3.11.7, torch 2.14.1`.
@@ -155,7 +155,7 @@ def machines(where: str, runs: pd.DataFrame) -> str:
     )
 
 
-def judged(row: pd.Series, known: pd.DataFrame, level: float) -> tuple[str, str]:
+def compare_run(row: pd.Series, known: pd.DataFrame, level: float) -> tuple[str, str]:
     """Compare a run with the table; returns result and explanation. `level` is the significance level per metric."""
     then = known.loc[row.name]
     if row["history"] == then["history"]:

@@ -27,7 +27,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import migrations
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.report.build import records_there
+from unlocked.report.build import load_existing_records
 from unlocked.settings import flatten
 from unlocked.store import archive, record
 from unlocked.vision.data import DATASETS
@@ -57,12 +57,12 @@ RENAMED = {
 def read_runs(path: Path) -> pd.DataFrame:
     """Read a table of runs, indexed by run. Digests remain text, even if they look like numbers."""
     needed = ["run", *(name for name in COLUMNS if name not in LATER)]
-    rows = [cells for _, cells in csv_reader.read(path, "table of runs", needed, NUMBERS)]
+    rows = [cells for _, cells in csv_reader.read_rows(path, "table of runs", needed, NUMBERS)]
     there = [name for name in ("run", *COLUMNS) if name in needed or (rows and name in rows[0])]
     kinds = {name: str for name in there if name not in (*NUMBERS, "modified")}
     text = pd.DataFrame(rows, columns=there).to_csv(index=False)
     table = pd.read_csv(io.StringIO(text), dtype=kinds).set_index("run")
-    return migrations.table(table, path, data_copies=None, generation=None, group=table["config"], format=1)[
+    return migrations.upgrade_table(table, path, data_copies=None, generation=None, group=table["config"], format=1)[
         list(COLUMNS)
     ]
 
@@ -73,7 +73,7 @@ def origin(path: Path) -> str:
     return SHIPPED if hashlib.sha256(path.read_bytes()).hexdigest() in known else EARLIER
 
 
-def kept(path: Path) -> pd.DataFrame:
+def read_stored_runs(path: Path) -> pd.DataFrame:
     """Read a table of runs into the format of `Frames.runs`, with two more columns: `items` and `origin`.
 
     `items` lists the names of the figures and tables that use the run. Without a file, the result is empty.
@@ -113,15 +113,17 @@ class Sources:
 
         An installed package finds its shipped file if none was built in the current folder.
         """
-        return paths.found(FIGURES / path) if self.figures == paths.own(FIGURES) else self.figures / path
+        return (
+            paths.current_path(FIGURES / path) if self.figures == paths.writable_path(FIGURES) else self.figures / path
+        )
 
     @cached_property
     def records(self) -> list[record.Record]:  # finished runs, in the order of the plan
-        return records_there(self.plan.runs, self.plan, self.results)
+        return load_existing_records(self.plan.runs, self.plan, self.results)
 
     @cached_property
     def frames(self) -> Frames:
-        return record.frames(self.records)
+        return record.to_frames(self.records)
 
     @cached_property
     def runs(self) -> Frames:
@@ -136,8 +138,8 @@ class Sources:
 
     @cached_property
     def shipped_table(self) -> pd.DataFrame:
-        """The table of runs, in the format of `kept`."""
-        return kept(self.table_of_runs)
+        """The table of runs, in the format of `read_stored_runs`."""
+        return read_stored_runs(self.table_of_runs)
 
     def runs_of(self, item: Item) -> pd.DataFrame:
         """Return the runs that an item uses: those recorded here or, if there are none, those in the table of runs."""
@@ -176,7 +178,7 @@ class Sources:
     @cached_property
     def finished(self) -> list[record.Record]:
         """The plan's finished runs with their histories, from records here or else from shipped ones."""
-        return [*self.records, *archive.records(self.shipped_runs, self.results, self.planned_but(self.records))]
+        return [*self.records, *archive.read_records(self.shipped_runs, self.results, self.planned_but(self.records))]
 
     @cached_property
     def retrained(self) -> dict[str, record.Record]:
@@ -186,7 +188,9 @@ class Sources:
         Their folders are not those of records, so that their W&B runs never pass for those of a later training.
         """
         scale = self.plan.scale.name
-        found = archive.records(self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished))
+        found = archive.read_records(
+            self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished)
+        )
         return {one.run_id: replace(one, folder=self.results / scale / "retrained" / one.run_id) for one in found}
 
     @cached_property
@@ -250,7 +254,7 @@ def as_built(stem: Path, kind: str) -> dict[str, Any]:
     path = stem.with_suffix(".json")
     try:
         if not path.is_file():
-            return migrations.item(stem, kind)
+            return migrations.read_item_of_0_1_0(stem, kind)
         about = json.loads(path.read_text(encoding="utf-8"))
         shown = {key: about[key] for key in ("title", "caption", "facts")}
         if kind == "table":

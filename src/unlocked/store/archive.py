@@ -2,7 +2,7 @@
 
 The file `runs.zip`, next to `runs.csv`, contains `runs.jsonl` (settings and summary, one run per line) and
 `histories.parquet` (the histories of all runs). This is enough to draw every figure again. To continue a scale on
-another disk, `take_up` restores the records as training would have written them.
+another disk, `restore_records` restores the records as training would have written them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from unlocked.items.output import atomically
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
 from unlocked.store import record
-from unlocked.store.integrity import unsealed
+from unlocked.store.integrity import unseal_summary
 from unlocked.store.record import HISTORY, Record
 
 FORMAT = 1  # version of the file format, stored in the first line of `runs.jsonl`
@@ -31,13 +31,13 @@ SETTINGS, HISTORIES = "runs.jsonl", "histories.parquet"
 PERSONAL = ("data_root", "wandb_entity", "wandb_project")  # runtime settings that would be wrong for anyone else
 
 
-def portable(run: Run) -> dict[str, Any]:
+def portable_settings(run: Run) -> dict[str, Any]:
     """Return a run's settings, with the defaults instead of its `PERSONAL` ones."""
     settings = run.settings()
     return settings | {"runtime": settings["runtime"] | {name: getattr(Runtime, name) for name in PERSONAL}}
 
 
-def compressed(table: pd.DataFrame) -> bytes:
+def compress_histories(table: pd.DataFrame) -> bytes:
     """Return histories as a Parquet file.
 
     Large pages without dictionaries make it a quarter smaller than the defaults do, because runs repeat values of other
@@ -53,10 +53,12 @@ def pack(records: Iterable[Record], path: Path) -> Path:
     """Write records into one file and return its path."""
     lines, histories = [json.dumps({"format": FORMAT})], []
     for one in records:
-        lines.append(json.dumps({"settings": portable(one.run), "summary": unsealed(one.summary)}, sort_keys=True))
+        lines.append(
+            json.dumps({"settings": portable_settings(one.run), "summary": unseal_summary(one.summary)}, sort_keys=True)
+        )
         histories.append(one.history.assign(run=one.run_id))
     table = pd.concat(histories) if histories else pd.DataFrame(columns=[*HISTORY, "run"])
-    packed = compressed(table.astype({"run": "category", "metric": "category"}))
+    packed = compress_histories(table.astype({"run": "category", "metric": "category"}))
 
     def write(whole: Path) -> None:
         with zipfile.ZipFile(whole, "w") as archive:  # a format that every tool can unpack
@@ -87,7 +89,7 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
             yield line, histories.take(rows[name])
 
 
-def records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Record]:
+def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Record]:
     """Yield the records of the `wanted` runs that the file contains; none if there is no file.
 
     Nothing is written: a record's folder is the one that it would have in `results`.
@@ -97,14 +99,14 @@ def records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Re
         yield Record(record.folder_of(results, run), run, history, line["summary"])
 
 
-def take_up(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
+def restore_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
     """Restore the records of the `wanted` runs that are in the file but not in `results`. Returns their ids."""
     missing = {name: folder for name, run in wanted.items() if not (folder := record.folder_of(results, run)).exists()}
     if not missing or not path.is_file():
         return []
     made = []
     for line, history in read(path, missing):
-        summary = unsealed(line["summary"])
+        summary = unseal_summary(line["summary"])
         record.write(missing[summary["run_id"]], config.run_from(line["settings"]), history, summary)
         made.append(summary["run_id"])
     return made

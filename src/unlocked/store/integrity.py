@@ -23,7 +23,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import config, migrations
 
 FILES = ("config.yaml", "history.parquet")  # files of a record, besides its summary
-COUNTS_FOR = "counts_for"  # optional file in a record's folder, written by `count_for`
+COUNTS_FOR = "counts_for"  # optional file in a record's folder, written by `override_validity`
 NAME_BYTES = 255  # longest file name in common file systems
 PATH_BYTES = 3500  # longest path of a results folder; systems allow 4096 bytes, the rest is for the files in it
 
@@ -33,7 +33,7 @@ def folder_of(results: Path, run: Run) -> Path:
     return results / run.scale / run.paper / run.id
 
 
-def actual(folder: Path) -> Path:
+def resolve_record_folder(folder: Path) -> Path:
     """Return the folder that contains a record: `folder`, or the one that release 0.1.0 used.
 
     In 0.1.0 the same runs had other ids, after which the folders are named.
@@ -59,93 +59,93 @@ def run_of_0_1_0(folder: Path) -> Run | None:
     Such records are recognised by their summary, which has no digest.
     """
     try:
-        if "digest" in summary_of(folder):
+        if "digest" in read_summary(folder):
             return None
-        return config.stored_run(config.read_yaml(folder / "config.yaml"), {}, folder)[0]
+        return config.build_stored_run(config.read_yaml(folder / "config.yaml"), {}, folder)[0]
     except (OSError, ValueError, DataError):
         return None
 
 
-def digest(path: Path) -> str:
+def hash_file(path: Path) -> str:
     """Return the SHA-256 of a file, in hex."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-def summary_of(folder: Path) -> dict[str, Any]:
+def read_summary(folder: Path) -> dict[str, Any]:
     """Return the contents of a record's `summary.json`, without checking or converting them."""
-    summary: dict[str, Any] = json.loads((actual(folder) / "summary.json").read_bytes())
+    summary: dict[str, Any] = json.loads((resolve_record_folder(folder) / "summary.json").read_bytes())
     return summary
 
 
-def digest_of_summary(summary: dict[str, Any]) -> str:
-    """Return the SHA-256 of a summary without its `digest` entry, in hex."""
+def hash_summary(summary: dict[str, Any]) -> str:
+    """Return the SHA-256 of a summary without its `hash_file` entry, in hex."""
     rest = {key: value for key, value in summary.items() if key != "digest"}
     return hashlib.sha256(json.dumps(rest, sort_keys=True).encode()).hexdigest()
 
 
-def sealed(summary: dict[str, Any], folder: Path) -> dict[str, Any]:
+def seal_summary(summary: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Return a summary with three entries added: its format, the digests of the files in `folder`, and its own."""
-    summary = summary | {"format": migrations.FORMAT, "files": {name: digest(folder / name) for name in FILES}}
-    return summary | {"digest": digest_of_summary(summary)}
+    summary = summary | {"format": migrations.FORMAT, "files": {name: hash_file(folder / name) for name in FILES}}
+    return summary | {"digest": hash_summary(summary)}
 
 
-def unsealed(summary: dict[str, Any]) -> dict[str, Any]:
-    """Return a summary without the digests that `sealed` adds, which are only valid for the files of one folder."""
+def unseal_summary(summary: dict[str, Any]) -> dict[str, Any]:
+    """Return a summary without the digests of `seal_summary`, which are only valid for the files of one folder."""
     return {key: value for key, value in summary.items() if key not in ("files", "digest")}
 
 
-def damage(folder: Path) -> str | None:
+def find_damage(folder: Path) -> str | None:
     """Return what is wrong with the record in a folder, or None if it is intact.
 
     The files of old records without digests cannot be checked and are assumed to be intact. Raises `formats.Newer` for
     a record that a later version wrote, because it must not be replaced.
     """
     try:
-        summary = summary_of(folder)
-        migrations.opened(summary, folder)
+        summary = read_summary(folder)
+        migrations.check_format(summary, folder)
         if summary["run_id"] != folder.name.removesuffix(".partial"):
             return f"its summary is that of {summary['run_id']}"
         if "digest" not in summary:
             return None
-        if summary["digest"] != digest_of_summary(summary):
+        if summary["digest"] != hash_summary(summary):
             return "its summary.json was altered"
-        altered = [name for name in FILES if summary["files"][name] != digest(folder / name)]
-    except migrations.Newer:
+        altered = [name for name in FILES if summary["files"][name] != hash_file(folder / name)]
+    except migrations.NewerFormatError:
         raise
     except Exception as error:  # damaged files can raise errors of any type
         return f"it cannot be read ({named(error)})"
     return f"its {' and '.join(altered)} was altered" if altered else None
 
 
-def current(folder: Path, run: Run, any_code: bool = False) -> bool:
+def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
     """Return whether a run has a complete, intact record that was made with the same settings and code.
 
     The code is ignored if `any_code` is set or the run's `runtime.reuse` is not `same_code`.
     """
-    if damage(folder := actual(folder)) is not None:
+    if find_damage(folder := resolve_record_folder(folder)) is not None:
         return False
     try:
-        summary = migrations.summary(summary_of(folder), run_of_0_1_0(folder))
+        summary = migrations.upgrade_summary(read_summary(folder), run_of_0_1_0(folder))
         made = migrations.same_results(summary["provenance"])
-        same_code = any_code or run.runtime.reuse != "same_code" or history.agrees(made, run)
+        same_code = any_code or run.runtime.reuse != "same_code" or history.gives_same_results(made, run)
         complete = summary["config_hash"] == run.hash and summary["status"] in ("completed", "diverged")
     except (OSError, ValueError, KeyError, TypeError):
         return False
     return complete and same_code
 
 
-def holds(folder: Path, run: Run) -> bool:
+def is_valid(folder: Path, run: Run) -> bool:
     """Return whether a run's record is valid, so that the run needs no training.
 
-    A record is valid if it is `current`; `count_for` can also accept one that was made by other code, or reject one.
+    This is `matches_run`, unless `override_validity` has accepted a record of other code, or rejected the record.
     """
     path = folder / COUNTS_FOR
     told = path.read_text() if path.is_file() else None
-    return told != "" and current(folder, run, any_code=told is not None and told == run.code)
+    return told != "" and matches_run(folder, run, any_code=told is not None and told == run.code)
 
 
-def count_for(folder: Path, code: str) -> None:
+def override_validity(folder: Path, code: str) -> None:
     """Accept a record as if this code had made it. An empty `code` rejects the record: the run is trained again."""
     if (folder / "summary.json").is_file():
         (folder / COUNTS_FOR).write_text(code)
@@ -169,7 +169,7 @@ def flush(*paths: Path) -> None:
             os.close(descriptor)
 
 
-def locked(file: IO[Any]) -> bool | None:
+def try_lock(file: IO[Any]) -> bool | None:
     """Try to lock an open file (`flock`) without waiting.
 
     Returns True if this process now has the lock, False if another process has it, and None if the file system does not
@@ -197,6 +197,6 @@ def refuse_impossible(folder: Path) -> None:
             raise StorageError(f"{path} is a file where a folder should be: remove it, or choose another folder")
 
 
-def existing_part(folder: Path) -> Path:
+def closest_existing(folder: Path) -> Path:
     """Return the folder, or its closest parent that exists."""
     return next(path for path in (folder.absolute(), *folder.absolute().parents) if path.exists())

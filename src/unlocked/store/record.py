@@ -36,8 +36,6 @@ from unlocked.papers.run import Run
 from unlocked.planning import config, migrations
 from unlocked.settings import flatten
 from unlocked.store import integrity
-from unlocked.store.integrity import current as current
-from unlocked.store.integrity import folder_of as folder_of
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 HISTORY = {
@@ -68,7 +66,7 @@ class Record:
     @property
     def config(self) -> DictConfig:
         """The settings in `config.yaml`, untyped as in version 0.1.0. `run` has the same settings with types."""
-        return OmegaConf.create(migrations.opened(config.read_yaml(self.folder / "config.yaml"), self.folder))
+        return OmegaConf.create(migrations.check_format(config.read_yaml(self.folder / "config.yaml"), self.folder))
 
     @property
     def diverged(self) -> bool:
@@ -108,7 +106,7 @@ class Record:
         }
 
 
-def frames(records: Iterable[Record]) -> Frames:
+def to_frames(records: Iterable[Record]) -> Frames:
     """Combine records into two tables: one row per run, and the histories of all runs."""
     records = list(records)
     names = [record.run_id for record in records]
@@ -119,12 +117,12 @@ def frames(records: Iterable[Record]) -> Frames:
     return Frames(runs, history)
 
 
-def partial(folder: Path) -> Path:
+def partial_folder(folder: Path) -> Path:
     """Return the folder that holds a run's files during training."""
     return folder.with_name(folder.name + ".partial")
 
 
-def kept(folder: Path) -> Path:
+def summary_backup_path(folder: Path) -> Path:
     """Return the path of the backup of a run's summary, next to the run's lock file.
 
     The summary in the record is an output file of Snakemake, which may delete or replace it.
@@ -139,15 +137,15 @@ def write(folder: Path, run: Run, history: pd.DataFrame, summary: dict[str, Any]
     after all other files are on disk, and the checkpoint is kept until then.
     """
     jsonschema.Draft202012Validator(SCHEMA).validate(summary)
-    working = partial(folder)
+    working = partial_folder(folder)
     working.mkdir(parents=True, exist_ok=True)
     settings = {"format": migrations.FORMAT} | run.settings()
     (working / "config.yaml").write_text(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     history.astype(HISTORY).to_parquet(working / "history.parquet", index=False)
-    summary = integrity.sealed(summary, working)
+    summary = integrity.seal_summary(summary, working)
     (working / "summary.json.new").write_text(json.dumps(summary, indent=1, sort_keys=True) + "\n")
-    if kept(folder).parent.is_dir():
-        shutil.copyfile(working / "summary.json.new", kept(folder))
+    if summary_backup_path(folder).parent.is_dir():
+        shutil.copyfile(working / "summary.json.new", summary_backup_path(folder))
     integrity.flush(*(working / name for name in (*integrity.FILES, "summary.json.new")))
     (working / "summary.json.new").replace(working / "summary.json")
     integrity.flush(working)
@@ -159,8 +157,8 @@ def has_lost_its_summary(folder: Path) -> bool:
     if not (folder / "summary.json").exists():
         return True
     with suppress(ValueError):
-        summary = integrity.summary_of(folder)
-        return summary.get("digest") == integrity.digest_of_summary(summary) and integrity.damage(folder) is not None
+        summary = integrity.read_summary(folder)
+        return summary.get("digest") == integrity.hash_summary(summary) and integrity.find_damage(folder) is not None
     return False
 
 
@@ -170,12 +168,12 @@ def finish_replacing(folder: Path) -> None:
     This also completes the work of a process that was killed just before this step. And it restores a summary from its
     backup: if a job is killed after its record was written, Snakemake deletes the summary or puts an older one back.
     """
-    working = partial(folder)
-    if folder.exists() and kept(folder).is_file() and has_lost_its_summary(folder):
-        shutil.copyfile(kept(folder), folder / "summary.json")
-        if integrity.damage(folder) is None:
+    working = partial_folder(folder)
+    if folder.exists() and summary_backup_path(folder).is_file() and has_lost_its_summary(folder):
+        shutil.copyfile(summary_backup_path(folder), folder / "summary.json")
+        if integrity.find_damage(folder) is None:
             say(f"{folder.name}: its summary was missing and has been restored; to train the run again, use --forcerun")
-    if (working / "summary.json").is_file() and integrity.damage(working) is None:
+    if (working / "summary.json").is_file() and integrity.find_damage(working) is None:
         for path in working.glob("checkpoint*"):  # a finished run does not need them
             path.unlink()
         if folder.exists():
@@ -186,20 +184,20 @@ def finish_replacing(folder: Path) -> None:
 
 def load(folder: str | Path) -> Record:
     """Read a record of any release. Raises `DataError` if it is missing, unfinished or damaged."""
-    folder = integrity.actual(Path(folder))
+    folder = integrity.resolve_record_folder(Path(folder))
     if not (folder / "summary.json").is_file():
-        state = "is unfinished: run the workflow again" if partial(folder).exists() else "does not exist"
+        state = "is unfinished: run the workflow again" if partial_folder(folder).exists() else "does not exist"
         raise DataError(f"record {folder} {state}")
     try:
-        if (wrong := integrity.damage(folder)) is not None:
+        if (wrong := integrity.find_damage(folder)) is not None:
             raise ValueError(wrong)
-        run = run_of(folder)
+        run = read_run(folder)
         history = pd.read_parquet(folder / "history.parquet")
-        summary = migrations.summary(integrity.summary_of(folder), run)
+        summary = migrations.upgrade_summary(integrity.read_summary(folder), run)
         history["metric"] = history["metric"].replace(migrations.METRICS)
         jsonschema.Draft202012Validator(SCHEMA).validate(summary)
         summary = summary | {"metrics": migrations.Metrics(summary["metrics"])}
-    except migrations.Newer:
+    except migrations.NewerFormatError:
         raise
     except Exception as error:
         reason = " ".join(str(getattr(error, "message", error)).split())
@@ -207,24 +205,24 @@ def load(folder: str | Path) -> Record:
     return Record(folder, run, history, summary)
 
 
-def run_of(folder: Path) -> Run:
+def read_run(folder: Path) -> Run:
     """Return the run of a record.
 
     If this version no longer supports such runs, the result is an `EndedRun` that only holds the stored settings.
     """
     values = config.read_yaml(folder / "config.yaml")
     try:
-        return config.stored_run(values, {}, folder)[0]
-    except migrations.Ended:
-        return migrations.EndedRun(values["scale"], values["seed"], stored=values)
+        return config.build_stored_run(values, {}, folder)[0]
+    except migrations.RemovedSettingError:
+        return migrations.UnsupportedRun(values["scale"], values["seed"], stored=values)
 
 
 def is_record(folder: Path) -> bool:
     named = re.search(r"-[0-9a-f]{8}$", folder.name) and not folder.name.startswith("damaged-")
-    return bool(named) and (integrity.actual(folder) / "summary.json").is_file()
+    return bool(named) and (integrity.resolve_record_folder(folder) / "summary.json").is_file()
 
 
-def readable(folders: Iterable[Path]) -> Iterator[Record]:
+def load_readable(folders: Iterable[Path]) -> Iterator[Record]:
     """Yield the records in these folders. Folders without a record are skipped, damaged records with a message."""
     for folder in filter(is_record, folders):
         try:
@@ -239,8 +237,10 @@ def load_all(folder: str | Path) -> pd.DataFrame:
     It has the columns of `Record.row`, and `run_id` and `folder`. What a summary contains also has a column with its
     place there, such as `metrics.test_accuracy` and `provenance.commit`, as in version 0.1.0.
     """
-    records = list(readable(sorted(path.parent for path in Path(folder).rglob("summary.json"))))
-    runs = frames(records).runs.rename_axis("run_id").reset_index().assign(folder=[str(one.folder) for one in records])
+    records = list(load_readable(sorted(path.parent for path in Path(folder).rglob("summary.json"))))
+    runs = (
+        to_frames(records).runs.rename_axis("run_id").reset_index().assign(folder=[str(one.folder) for one in records])
+    )
     stored = pd.DataFrame([summary_by_place(one.summary) for one in records])
     return pd.concat([runs, stored[[name for name in stored if name not in runs]]], axis=1)
 
@@ -254,47 +254,47 @@ def summary_by_place(summary: Mapping[str, Any]) -> dict[str, Any]:
 
 def set_damaged_aside(folder: Path) -> None:
     """Rename a damaged record, so that a new one can take its place. The caller must hold the run's lock."""
-    if folder.exists() and (wrong := integrity.damage(folder)) is not None:
+    if folder.exists() and (wrong := integrity.find_damage(folder)) is not None:
         integrity.set_aside(folder, wrong)
 
 
 @functools.cache
-def provenance() -> dict[str, Any]:
+def describe_process() -> dict[str, Any]:
     """Return commit, versions and hardware of this process. Cached, because they do not change while it runs."""
-    commit, _, dirty = described().partition("-")
+    commit, _, dirty = git_describe().partition("-")
     versions = {name: metadata.version(name) for name in ("torch", "torchvision", "numpy", "wandb")}
     return {
         "commit": commit or None,
         "dirty": bool(dirty),
         "versions": {"python": platform.python_version(), **versions},
         "hardware": {
-            "processor": processor(),
-            "generation": generation(),
+            "processor": processor_name(),
+            "generation": processor_generation(),
             "cores": os.cpu_count(),
             "platform": platform.platform(terse=True),
         },
     }
 
 
-def described() -> str:
+def git_describe() -> str:
     """Return the commit of the code, with `-dirty` if files were changed since; empty outside a repository."""
     if paths.SOURCE is None:
         return paths.installed_commit() or ""
     return (source_index.git("describe", "--always", "--abbrev=40", "--exclude=*", "--dirty") or b"").decode().strip()
 
 
-def processor() -> str:
-    return cpuinfo().get("model name") or platform.processor() or platform.machine()
+def processor_name() -> str:
+    return read_cpuinfo().get("model name") or platform.processor() or platform.machine()
 
 
-def generation() -> str:
+def processor_generation() -> str:
     """Return the processor's generation and the instruction set that torch uses, e.g. `family 23 model 49 AVX2`.
 
     The processor's name is not enough: clouds use one name for processors that round differently.
     """
     import torch
 
-    said = cpuinfo()
+    said = read_cpuinfo()
     numbers = [
         f"{label} {said[name]}" for label, name in (("family", "cpu family"), ("model", "model")) if name in said
     ]
@@ -302,7 +302,7 @@ def generation() -> str:
 
 
 @functools.cache
-def cpuinfo() -> dict[str, str]:
+def read_cpuinfo() -> dict[str, str]:
     """Return what Linux reports about the first processor; empty on other systems."""
     with suppress(OSError):
         lines = Path("/proc/cpuinfo").read_text().splitlines()

@@ -30,8 +30,8 @@ from typing import Any
 from unlocked._utils.console import say
 from unlocked.errors import choose, one_line
 from unlocked.papers.run import Run, Runtime
-from unlocked.store.integrity import unsealed
-from unlocked.store.record import Record, partial, provenance
+from unlocked.store.integrity import unseal_summary
+from unlocked.store.record import Record, describe_process, partial_folder
 
 THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B
 SECONDS_TO_UPLOAD = 120  # time limit at the end of a run; the rest stays on disk and can be uploaded later
@@ -104,8 +104,8 @@ class Mirror:
 
     def _finish(self, exit_code: int, final: Mapping[str, Any]) -> None:
         self._wandb.summary.update(dict(final))
-        complete = finished(self._wandb, exit_code)
-        kept = keep(self.folder)
+        complete = finish_run(self._wandb, exit_code)
+        kept = move_into_record(self.folder)
         if not complete:
             place = kept / Path(self._wandb.settings.sync_dir).name
             say(
@@ -113,7 +113,7 @@ class Mirror:
             )
 
 
-def finished(opened: Any, exit_code: int) -> bool:
+def finish_run(opened: Any, exit_code: int) -> bool:
     """End a W&B run and return whether it finished within the time limit for uploads."""
     try:
         opened.finish(exit_code=exit_code)
@@ -122,17 +122,17 @@ def finished(opened: Any, exit_code: int) -> bool:
     return True
 
 
-def working(folder: Path) -> Path:
+def working_folder(folder: Path) -> Path:
     """Return the folder where W&B stores the files of a run during training."""
     return folder.with_name(f"{folder.name}.wandb")
 
 
-def keep(folder: Path) -> Path:
+def move_into_record(folder: Path) -> Path:
     """Move W&B's files into the run's record and return the folder that contains them.
 
     They stay where they are if the run has no record yet, or if the record already contains W&B files.
     """
-    own, place = working(folder), folder / "wandb"
+    own, place = working_folder(folder), folder / "wandb"
     if not (folder / "summary.json").is_file() or place.exists():
         return own / "wandb"
     (own / "wandb").rename(place)
@@ -160,7 +160,7 @@ def destination(project: str | None, entity: str | None) -> dict[str, str | None
     return {"entity": entity or os.environ.get("WANDB_ENTITY"), "project": project}
 
 
-def fitted(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED) -> str:
+def fit_name(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED) -> str:
     """Return a name as W&B accepts it, by default as an id. A name that it accepts already is not changed.
 
     Others lose what matches `forbidden` and their end, and get a hash of the whole name, so that they stay distinct.
@@ -171,21 +171,26 @@ def fitted(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED) -> s
     return f"{allowed[: longest - 9]}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
 
 
-def fitted_tag(tag: str) -> str:
+def fit_tag(tag: str) -> str:
     """Return a tag as W&B accepts it. Names of scales and items can make it too long."""
-    return fitted(tag, forbidden="")
+    return fit_name(tag, forbidden="")
 
 
 def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, continued: bool) -> Any:
     """Open the W&B run of a training. A resumed training keeps its earlier id, unless that run was deleted."""
-    online, name = mode == "online" and ready(), id_of(run, folder, continued)
+    online, name = mode == "online" and is_reachable(), id_of(run, folder, continued)
     if not online:
-        for older in (working(folder), partial(folder) / "wandb"):  # the second is that of 0.1.0; all is sent again
+        for older in (
+            working_folder(folder),
+            partial_folder(folder) / "wandb",
+        ):  # the second is that of 0.1.0; all is sent again
             shutil.rmtree(older, ignore_errors=True)
-    working(folder).mkdir(parents=True, exist_ok=True)
-    tags = tags_of(run, items, provenance()["commit"])
+    working_folder(folder).mkdir(parents=True, exist_ok=True)
+    tags = tags_of(run, items, describe_process()["commit"])
     own = {"x_disable_stats": not run.runtime.wandb_system}
-    begin = functools.partial(open_run, run, tags, own, dir=working(folder), mode="online" if online else "offline")
+    begin = functools.partial(
+        open_run, run, tags, own, dir=working_folder(folder), mode="online" if online else "offline"
+    )
     try:
         return begin(id=name, resume="allow" if online and continued else None)
     except Exception as error:
@@ -201,11 +206,11 @@ def replay(one: Record, items: Iterable[str], mark: str = "", *, new_id: bool = 
     random. The run is written in a temporary folder, so that a killed process leaves no incomplete one. `mark` is an
     additional tag, a key of `NOTES`.
     """
-    run, summary = one.run, unsealed(one.summary)
+    run, summary = one.run, unseal_summary(one.summary)
     known = hashlib.sha256(json.dumps(summary, sort_keys=True).encode()).hexdigest()
-    name = fitted(f"{run.id}-{secrets.token_hex(4) if new_id else known[:8]}")
+    name = fit_name(f"{run.id}-{secrets.token_hex(4) if new_id else known[:8]}")
     tags = tags_of(run, items, summary["provenance"]["commit"]) + [mark] * bool(mark)
-    (place := working(one.folder) / "wandb").mkdir(parents=True, exist_ok=True)
+    (place := working_folder(one.folder) / "wandb").mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".", dir=one.folder.parent) as draft:
         opened = open_run(run, tags, OVER, id=name, notes=NOTES.get(mark), dir=draft, mode="offline")
         for step, values in by_step(one.history.to_dict("records")).items():
@@ -216,7 +221,7 @@ def replay(one: Record, items: Iterable[str], mark: str = "", *, new_id: bool = 
         shutil.rmtree(place / made.name, ignore_errors=True)  # the same run, made in the same second
         for path in made.parent.iterdir():
             path.replace(place / path.name)
-    return keep(one.folder) / made.name
+    return move_into_record(one.folder) / made.name
 
 
 def id_of(run: Run, folder: Path, continued: bool) -> str:
@@ -227,8 +232,8 @@ def id_of(run: Run, folder: Path, continued: bool) -> str:
     """
     if "WANDB_SWEEP_ID" in os.environ:
         return os.environ["WANDB_RUN_ID"]  # set by the agent of a W&B sweep
-    earlier = sorted(working(folder).glob("wandb/*run-*/run-*.wandb")) if continued else []
-    return fitted(earlier[-1].stem.removeprefix("run-") if earlier else f"{run.id}-{int(time.time()):x}")
+    earlier = sorted(working_folder(folder).glob("wandb/*run-*/run-*.wandb")) if continued else []
+    return fit_name(earlier[-1].stem.removeprefix("run-") if earlier else f"{run.id}-{int(time.time()):x}")
 
 
 def open_run(run: Run, tags: list[str], own: Mapping[str, Any], **more: Any) -> Any:
@@ -271,7 +276,7 @@ def share_wandb() -> subprocess.Popen[str]:
 
 def group_of(run: Run) -> str:
     """Return the group name of runs that differ only in the seed, e.g. `acid-ring-n64-r1-1a2b`."""
-    return fitted(f"{run.slug()}-{replace(run, seed=0).hash[:4]}", LONGEST_NAME, "")
+    return fit_name(f"{run.slug()}-{replace(run, seed=0).hash[:4]}", LONGEST_NAME, "")
 
 
 def tags_of(run: Run, items: Iterable[str], commit: str | None) -> list[str]:
@@ -284,7 +289,7 @@ def tags_of(run: Run, items: Iterable[str], commit: str | None) -> list[str]:
     tags |= {key: settings[key] for key in TAGGED if key in settings}
     own = [f"{key}:{value}" for key, value in tags.items()]
     own += [*(f"item:{name}" for name in items), f"commit:{(commit or 'unknown')[:12]}"]
-    return [*map(fitted_tag, own)]
+    return [*map(fit_tag, own)]
 
 
 def by_step(rows: Iterable[Mapping[str, Any]]) -> dict[int, dict[str, Any]]:
@@ -309,7 +314,7 @@ def by_step(rows: Iterable[Mapping[str, Any]]) -> dict[int, dict[str, Any]]:
 
 
 @functools.cache
-def ready() -> bool:
+def is_reachable() -> bool:
     """Return whether W&B's server can be reached and an API key is set. If not, print the reason.
 
     Without this check, W&B would retry for a long time if there is no server and then store nothing, and it would wait

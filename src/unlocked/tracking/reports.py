@@ -107,7 +107,7 @@ def panel(kind: str, metric: str, place: int, groups: int) -> Any:
 
 def tagged(*tags: str) -> str:
     """Return a filter for runs that have all of these tags."""
-    return " and ".join(f"Tags() in ['{logger.fitted_tag(tag)}']" for tag in tags)
+    return " and ".join(f"Tags() in ['{logger.fit_tag(tag)}']" for tag in tags)
 
 
 def pictures(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
@@ -165,7 +165,7 @@ def finding(judged: pd.DataFrame) -> str:
     """Return how many of a paper's claims are supported, and a table with the part that decided each claim."""
     rows = [
         (f"{part['id']}: {claims.statement(part)}", f"{part['statistic']}: {part['interval']}", part["claim_verdict"])
-        for part in map(claims.deciding, claims.by_claim(judged))
+        for part in map(claims.deciding_part, claims.by_claim(judged))
     ]
     theirs = judged[judged["kind"] == "published"].drop_duplicates("id")["claim_verdict"]
     table = Table.of_texts(pd.DataFrame(rows, columns=["claim", "measured [95 % interval]", "verdict"]))
@@ -256,19 +256,19 @@ def write(sources: Sources) -> list[Path]:
 def listing(sources: Sources, to: dict[str, str]) -> str:
     """Return a text that lists what an upload would send, and where to."""
     known, made = sources.mirrored.values(), definitions(sources)
-    folders = sync.waiting(known)
+    folders = sync.list_pending(known)
     size = sum(path.stat().st_size for folder in folders for path in folder.glob("*.wandb"))
     where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
     lines = [f"to {where}: {plural(len(folders), 'offline run')} ({human_bytes(size)}), {plural(len(made), 'report')}"]
     lines += [f"  run {one.folder.name}" for one in folders.values()]
-    if missing := sum(not sync.folders(one) for one in known):
+    if missing := sum(not sync.list_run_folders(one) for one in known):
         lines.append(f"  {plural(missing, 'run')} more, created from the records")
     return "\n".join([*lines, *(f"  report {definition.title!r}" for definition in made.values())])
 
 
 def upload(sources: Sources) -> list[str]:
     """Upload runs, summary, views and reports; returns the addresses of the last two, none without server or key."""
-    if not logger.ready():
+    if not logger.is_reachable():
         return []
     import wandb
 

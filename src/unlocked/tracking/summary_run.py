@@ -11,7 +11,7 @@ from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.report.sources import METRICS, Sources, show
 from unlocked.tracking import sync
-from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fitted, fitted_tag
+from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag
 
 VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
@@ -36,7 +36,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
         id=name,
         name=f"summary, {scale}",
         job_type="summary",
-        tags=["summary", fitted_tag(f"scale:{scale}")],
+        tags=["summary", fit_tag(f"scale:{scale}")],
         resume="allow" if exists else None,
         settings=wandb.Settings(
             x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN
@@ -59,7 +59,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
 
 def _id(scale: str, number: int = 1) -> str:
     """Return the id of a scale's first summary run, or of one that follows deleted ones."""
-    return fitted(f"{sync.SUMMARY}{number if number > 1 else ''}-{scale}")
+    return fit_name(f"{sync.SUMMARY}{number if number > 1 else ''}-{scale}")
 
 
 def _id_in_project(sources: Sources, to: dict[str, str]) -> tuple[str, bool]:
@@ -68,7 +68,7 @@ def _id_in_project(sources: Sources, to: dict[str, str]) -> tuple[str, bool]:
 
     to = to | {"entity": to["entity"] or wandb.Api().default_entity}
     names = [_id(sources.plan.scale.name, number) for number in range(1, MOST_IDS + 1)]
-    there = sync.states(sources, to)
+    there = sync.fetch_states(sources, to)
     free = (name for name in names if not sync.is_deleted(name, to))
     if name := next(filter(there.__contains__, names), None) or next(free, None):
         return name, name in there
@@ -77,7 +77,7 @@ def _id_in_project(sources: Sources, to: dict[str, str]) -> tuple[str, bool]:
 
 def _artifact_name(name: str) -> str:
     """Return the name of a data set as W&B accepts it for an artifact."""
-    return fitted(name, LONGEST_NAME, r"[^A-Za-z0-9_.-]")
+    return fit_name(name, LONGEST_NAME, r"[^A-Za-z0-9_.-]")
 
 
 def runs(sources: Sources) -> Any:

@@ -32,7 +32,7 @@ SUMMARY = "summary"  # how the ids of summary runs begin
 
 
 class Deleted(DataError):
-    """W&B refuses the offline runs in `folders`, because runs with their ids were deleted."""
+    """W&B refuses the offline runs in `list_run_folders`, because runs with their ids were deleted."""
 
     def __init__(self, folders: list[Path]) -> None:
         super().__init__(
@@ -41,9 +41,9 @@ class Deleted(DataError):
         self.folders = folders
 
 
-def folders(one: Record) -> list[Path]:
+def list_run_folders(one: Record) -> list[Path]:
     """Return the folders of all W&B runs that belong to a run, the latest one last."""
-    places = (one.folder, logger.working(one.folder))
+    places = (one.folder, logger.working_folder(one.folder))
     found = [path.parent for place in places for path in place.glob("wandb/*run-*/*.wandb")]
     return sorted(found, key=lambda folder: folder.name.removeprefix("offline-"))
 
@@ -53,7 +53,7 @@ def _id_of(folder: Path) -> str:
     return next(folder.glob("*.wandb")).stem.removeprefix("run-")
 
 
-def make(sources: Sources, only_curves: bool = False) -> dict[str, Path]:
+def create_missing_runs(sources: Sources, only_curves: bool = False) -> dict[str, Path]:
     """Return the latest W&B run of every run with results, and create an offline one where there is none.
 
     `only_curves` leaves out runs of which only the final values are known.
@@ -61,13 +61,13 @@ def make(sources: Sources, only_curves: bool = False) -> dict[str, Path]:
     # Viewers open the newest run, so those of the first figure are created last.
     ordered = [sources.mirrored[name] for name in reversed(sources.plan.runs) if name in sources.mirrored]
     known = [one for one in ordered if not (only_curves and one.history.empty)]
-    if missing := [one for one in known if not folders(one)]:
+    if missing := [one for one in known if not list_run_folders(one)]:
         say(f"creating {plural(len(missing), 'offline W&B run')} from the records")
     with ThreadPoolExecutor(AT_ONCE) as pool:
         for done, _ in enumerate(pool.map(lambda one: replay(one, sources), missing), start=1):
             if done % PART == 0:
                 say(f"{done} of {len(missing)} created")
-    return {one.folder.name: folders(one)[-1] for one in known}
+    return {one.folder.name: list_run_folders(one)[-1] for one in known}
 
 
 def mark(one: Record, sources: Sources) -> str:
@@ -93,7 +93,7 @@ def browse(sources: Sources) -> Path:
     The links are `<results>/<scale>/browse/run-<time>-<name>`. Raises `DataError` if there are no runs with histories.
     """
     folder = sources.results / sources.plan.scale.name / "browse"
-    if not (last := make(sources, only_curves=True)):
+    if not (last := create_missing_runs(sources, only_curves=True)):
         raise DataError(f"{folder.parent}: there are no runs with their histories; train some, or build an item")
     folder.mkdir(exist_ok=True)
     for link in folder.glob("run-*"):
@@ -104,21 +104,21 @@ def browse(sources: Sources) -> Path:
     return folder
 
 
-def waits(folder: Path) -> bool:
+def is_pending(folder: Path) -> bool:
     """Check whether a W&B run is offline and has not been uploaded yet."""
     return folder.name.startswith("offline-") and not any(folder.glob("*.wandb.synced"))
 
 
-def waiting(known: Iterable[Record]) -> dict[Path, Record]:
+def list_pending(known: Iterable[Record]) -> dict[Path, Record]:
     """Return the folders of all offline W&B runs that have not been uploaded yet, with the runs' records."""
-    return {folder: one for one in known for folder in folders(one) if waits(folder)}
+    return {folder: one for one in known for folder in list_run_folders(one) if is_pending(folder)}
 
 
-def states(sources: Sources, to: dict[str, str]) -> dict[str, str]:
+def fetch_states(sources: Sources, to: dict[str, str]) -> dict[str, str]:
     """Ask W&B's server for the ids of the scale's runs, each with its state, e.g. `finished`."""
     import wandb
 
-    tags = {"tags": {"$in": [logger.fitted_tag(f"scale:{sources.plan.scale.name}")]}}
+    tags = {"tags": {"$in": [logger.fit_tag(f"scale:{sources.plan.scale.name}")]}}
     try:
         runs = wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PART)
         return {run.id: run.state for run in runs}
@@ -126,9 +126,9 @@ def states(sources: Sources, to: dict[str, str]) -> dict[str, str]:
         return {}
 
 
-def arrived(sources: Sources, to: dict[str, str]) -> set[str]:
+def list_arrived(sources: Sources, to: dict[str, str]) -> set[str]:
     """Return the ids of the scale's runs that W&B's server has received to their end."""
-    return {name for name, state in states(sources, to).items() if state in ("finished", "failed")}
+    return {name for name, state in fetch_states(sources, to).items() if state in ("finished", "failed")}
 
 
 def is_deleted(name: str, to: dict[str, str]) -> bool:
@@ -154,8 +154,8 @@ def unmark(sent: Iterable[Path]) -> None:
 
 def forget_other_projects(sources: Sources, to: dict[str, str]) -> None:
     """Make all offline runs wait again if the project has none: W&B marks that a run was sent, but not where to."""
-    if all(name.startswith(SUMMARY) for name in arrived(sources, to)):
-        unmark(folder for one in sources.mirrored.values() for folder in folders(one))
+    if all(name.startswith(SUMMARY) for name in list_arrived(sources, to)):
+        unmark(folder for one in sources.mirrored.values() for folder in list_run_folders(one))
 
 
 def upload(sources: Sources, to: dict[str, str]) -> None:
@@ -166,7 +166,7 @@ def upload(sources: Sources, to: dict[str, str]) -> None:
     """
     for next_step in ("they are sent again", "if they stay empty there, run the command again"):
         sent = send(sources, to)
-        there = arrived(sources, to) if sent else set()
+        there = list_arrived(sources, to) if sent else set()
         lost = [folder for folder in sent if _id_of(folder) not in there]
         if not lost:
             return
@@ -179,10 +179,10 @@ def send(sources: Sources, to: dict[str, str]) -> list[Path]:
 
     If W&B cannot read a run to its end, or refuses its id, the run is created again from its record, and then uploaded.
     """
-    for folder, one in waiting(sources.mirrored.values()).items():
-        if logger.fitted(_id_of(folder)) != _id_of(folder):  # earlier versions wrote ids that are too long
+    for folder, one in list_pending(sources.mirrored.values()).items():
+        if logger.fit_name(_id_of(folder)) != _id_of(folder):  # earlier versions wrote ids that are too long
             _renew(folder, one, sources, new_id=False)
-    own = [*waiting(sources.mirrored.values()).items()]
+    own = [*list_pending(sources.mirrored.values()).items()]
     sent: list[Path] = []
     damaged: dict[Path, Record] = {}
     for first in range(0, len(own), PART):
@@ -222,14 +222,14 @@ def sync(wanted: list[Path], to: dict[str, str]) -> list[Path]:
     if it rejects other runs that are not damaged.
     """
     damaged: list[Path] = []
-    while left := [folder for folder in wanted if waits(folder) and folder not in damaged]:
+    while left := [folder for folder in wanted if is_pending(folder) and folder not in damaged]:
         words = ["sync", "--yes", "--project", to["project"], "--entity", to["entity"], *map(str, left)]
-        errors = called(words, _watch(left, to))
+        errors = run_wandb_cli(words, _watch(left, to))
         if any(map(logger.DELETED.search, errors)):
             _refuse_deleted(left, to)
-        if left := list(filter(waits, left)):
+        if left := list(filter(is_pending, left)):
             named = [folder for folder in left if any(folder.name in line for line in errors)]
-            if not (bad := named or [folder for folder in left[:1] if not whole(folder)]):
+            if not (bad := named or [folder for folder in left[:1] if not is_readable(folder)]):
                 why = errors[-1] if errors else "without a reason"
                 raise DataError(f"W&B rejected {plural(len(left), 'run')} ({why}); the others are uploaded")
             damaged += bad
@@ -238,7 +238,7 @@ def sync(wanted: list[Path], to: dict[str, str]) -> list[Path]:
 
 def _refuse_deleted(wanted: list[Path], to: dict[str, str]) -> None:
     """Raise `Deleted` if some of the runs that still wait were deleted in W&B."""
-    if deleted := [folder for folder in filter(waits, wanted) if is_deleted(_id_of(folder), to)]:
+    if deleted := [folder for folder in filter(is_pending, wanted) if is_deleted(_id_of(folder), to)]:
         raise Deleted(deleted)
 
 
@@ -247,7 +247,7 @@ def _watch(wanted: list[Path], to: dict[str, str]) -> Callable[[], None]:
     counts = [len(wanted)]
 
     def look() -> None:
-        counts.append(sum(map(waits, wanted)))
+        counts.append(sum(map(is_pending, wanted)))
         if counts[-1] and counts.count(counts[-1]) == 2:  # once for each standstill
             _refuse_deleted(wanted, to)
             say(f"W&B is slow or does not answer; its client keeps trying to send {plural(counts[-1], 'run')}")
@@ -255,7 +255,7 @@ def _watch(wanted: list[Path], to: dict[str, str]) -> Callable[[], None]:
     return look
 
 
-def called(words: Sequence[str], look: Callable[[], None] = lambda: None) -> list[str]:
+def run_wandb_cli(words: Sequence[str], look: Callable[[], None] = lambda: None) -> list[str]:
     """Run a `wandb` command; returns the error messages in its output.
 
     `look` is called every `PATIENCE` seconds. If it raises an error, the command is ended.
@@ -287,7 +287,7 @@ def _end(process: subprocess.Popen[str]) -> None:
         process.kill()
 
 
-def whole(folder: Path) -> bool:
+def is_readable(folder: Path) -> bool:
     """Check whether W&B can read an offline run to its end."""
     done = subprocess.run([*WANDB, "leet", "inspect", "--summary", "--json", folder], capture_output=True, text=True)
     return done.returncode == 0 and "exit_code" in json.loads(done.stdout)

@@ -25,10 +25,10 @@ from unlocked.training.recorder import Recorder
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset
 
-STEPS_PER_LOOK = 16  # steps between checks of loss, clock and stop flag, because each check makes a GPU wait
+STEPS_PER_CHECK = 16  # steps between checks of loss, clock and stop flag, because each check makes a GPU wait
 
 
-def run(training: Training, recorder: Recorder, data: Dataset | None) -> None:
+def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> None:
     """Train a run to the end, continuing from its checkpoint if there is one, and write its record.
 
     Raises:
@@ -43,21 +43,21 @@ def run(training: Training, recorder: Recorder, data: Dataset | None) -> None:
     for span in range(first, training.spans):
         for done, _ in enumerate(training.advance(span, skip), skip + 1):
             steps += 1
-            if steps % STEPS_PER_LOOK == 0:
+            if steps % STEPS_PER_CHECK == 0:
                 if not training.healthy():
                     break
-                checkpoint.look(span, done)
+                checkpoint.save_if_due(span, done)
         if not training.healthy():
             recorder.finish("diverged", training.counts(), data, "the training loss is not finite")
             return
         skip = 0
         recorder.log(training.measure(span + 1))
         if span + 1 < training.spans:
-            checkpoint.look(span + 1, 0)
+            checkpoint.save_if_due(span + 1, 0)
     recorder.finish("completed", training.counts(), data)
 
 
-class Unusable(Exception):
+class UnusableCheckpoint(Exception):
     """Raised if a checkpoint is intact but cannot be restored.
 
     The checkpoint was renamed, so that the next attempt ignores it. That attempt needs a new `Training` object, because
@@ -74,7 +74,7 @@ class Checkpoint:
     def __init__(self, training: Training, recorder: Recorder, images: str = "") -> None:
         """`images` is the checksum of the data set."""
         self.training, self.recorder, self.images = training, recorder, images
-        self.folder = record.partial(recorder.folder)
+        self.folder = record.partial_folder(recorder.folder)
         self.identity = f"{recorder.run.hash} {recorder.code}"
         self.saved = time.monotonic()
 
@@ -82,27 +82,32 @@ class Checkpoint:
         """Restore the newest usable checkpoint and return its position: (span, steps done in this span).
 
         Returns (0, 0) if there is none. Checkpoints made with other code or images are skipped. Damaged files are
-        renamed and never loaded. If an intact file cannot be restored, it is renamed too, and `Unusable` is raised
-        because the training may be partly restored.
+        renamed and never loaded. If an intact file cannot be restored, it is renamed too, and `UnusableCheckpoint` is
+        raised because the training may be partly restored.
         """
         for path in sorted(self.folder.glob("checkpoint-*.pt"), key=lambda path: path.stat().st_mtime, reverse=True):
-            if path.name != name_of(path):
+            if path.name != checkpoint_name(path):
                 integrity.set_aside(path, "its content is not what was written")
                 continue
             try:
-                state = migrations.opened(torch.load(path, map_location="cpu", weights_only=True), path)
-                if self.fits(state):
+                state = migrations.check_format(torch.load(path, map_location="cpu", weights_only=True), path)
+                if self.is_compatible(state):
                     return self.restore(state)
                 say(f"{self.recorder.run.id} starts from the beginning: {path} is from other code or other images")
-            except (MemoryError, OSError, torch.OutOfMemoryError, migrations.Newer):  # not caused by the file
+            except (
+                MemoryError,
+                OSError,
+                torch.OutOfMemoryError,
+                migrations.NewerFormatError,
+            ):  # not caused by the file
                 raise
             except Exception as error:
                 integrity.set_aside(path, named(error))
-                raise Unusable from error
+                raise UnusableCheckpoint from error
         self.tell_of_0_1_0()
         return 0, 0
 
-    def fits(self, state: dict[str, Any]) -> bool:
+    def is_compatible(self, state: dict[str, Any]) -> bool:
         """Check whether this run can continue from a saved state.
 
         Settings and images must be the same, and the code must produce identical results.
@@ -110,7 +115,11 @@ class Checkpoint:
         run, (settings, _, code) = self.recorder.run, state["identity"].partition(" ")
         made = {"code": code, "commit": state.get("commit", migrations.LATER)}  # which did not store it
         same_images = state.get("images", self.images) == self.images
-        return settings == run.hash and same_images and (code == self.recorder.code or history.agrees(made, run))
+        return (
+            settings == run.hash
+            and same_images
+            and (code == self.recorder.code or history.gives_same_results(made, run))
+        )
 
     def tell_of_0_1_0(self) -> None:
         """Print a line for each checkpoint of 0.1.0 that may belong to this run. Only version 0.1.0 can continue it."""
@@ -133,36 +142,40 @@ class Checkpoint:
         say(f"{recorder.folder.name} continues from its checkpoint, {where}")
         return span, done
 
-    def look(self, span: int, done: int) -> None:
+    def save_if_due(self, span: int, done: int) -> None:
         """Save a checkpoint if one is due or a stop was requested; after a stop request, raise `Interrupted`.
 
         `done` is the number of steps done in the span.
         """
         recorder, stop = self.recorder, self.recorder.stop and self.recorder.stop.requested
         if stop or time.monotonic() - self.saved > 60 * recorder.run.runtime.checkpoint_minutes:
-            state = {"format": migrations.FORMAT, "identity": self.identity, "commit": record.provenance()["commit"]}
+            state = {
+                "format": migrations.FORMAT,
+                "identity": self.identity,
+                "commit": record.describe_process()["commit"],
+            }
             state |= {"images": self.images}
             state |= {"training": self.training.state(), "span": span, "done": done}
             state |= {"rows": recorder.rows, "seconds": recorder.seconds, "resumed": recorder.resumed}
-            save(state, self.folder)
+            save_checkpoint(state, self.folder)
             self.saved = time.monotonic()
         if stop:
             raise Interrupted(stop)
 
 
-def save(state: dict[str, Any], folder: Path) -> None:
+def save_checkpoint(state: dict[str, Any], folder: Path) -> None:
     """Write a checkpoint and then delete older ones. It gets its final name once its content is on disk."""
     new, older = folder / "checkpoint.new", list(folder.glob("checkpoint-*.pt"))
     new.open("wb").close()  # raises a specific error if the file cannot be written; torch.save does not
     torch.save(state, new)
     integrity.flush(new)
-    whole = new.replace(folder / name_of(new))
+    whole = new.replace(folder / checkpoint_name(new))
     integrity.flush(folder)
     for path in older:
         if path != whole:
             path.unlink(missing_ok=True)
 
 
-def name_of(path: Path) -> str:
+def checkpoint_name(path: Path) -> str:
     """Return the name of a checkpoint file, which contains a digest of its content."""
-    return f"checkpoint-{integrity.digest(path)[:32]}.pt"
+    return f"checkpoint-{integrity.hash_file(path)[:32]}.pt"

@@ -63,7 +63,7 @@ class Recorder:
         self.started, self.resumed = time.perf_counter(), 0
         self.total = run.estimate().gradients
         forget_peak_memory(run.device)
-        record.partial(folder).mkdir(parents=True, exist_ok=True)
+        record.partial_folder(folder).mkdir(parents=True, exist_ok=True)
         self._mirror = Mirror(run, folder, items)
 
     @property
@@ -95,7 +95,7 @@ class Recorder:
             "durations": {"wall_seconds": round(self.seconds, 3)},
             "peak_memory_mb": peak_memory_mb(self.run.device),
             "provenance": {
-                **record.provenance(),
+                **record.describe_process(),
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,

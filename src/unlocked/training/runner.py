@@ -28,7 +28,7 @@ from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
 from unlocked.seeding import deterministic_kernels
 from unlocked.store import integrity, record
-from unlocked.store.integrity import locked
+from unlocked.store.integrity import try_lock
 from unlocked.store.record import folder_of
 from unlocked.tracking.logger import mode_of, share_wandb
 from unlocked.training import allocator, loop
@@ -55,16 +55,16 @@ def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset | None:
     return SHARED[key] if key in SHARED else vision_data.load(**dict(key)) if key else None
 
 
-def share(run: Run) -> None:
+def preload(run: Run) -> None:
     """Load what a run and similar ones need, so that forks of this process inherit it."""
-    _ = pkgutil.resolve_name(run.trainer), run.code, record.provenance()
+    _ = pkgutil.resolve_name(run.trainer), run.code, record.describe_process()
     if mode_of(run.runtime) != "disabled":
         share_wandb()
     if (key := data_key(run)) not in SHARED:
         SHARED[key] = load_data(key)
 
 
-def training_of(run: Run, data: Dataset | None) -> Training:
+def build_training(run: Run, data: Dataset | None) -> Training:
     training: Training = pkgutil.resolve_name(run.trainer)(run, data)
     return training
 
@@ -74,7 +74,7 @@ def check_machine(run: Run) -> None:
 
     The GPUs that it uses must work. Unless `runtime.force` is set, threads, memory and time are checked, too.
     """
-    processes = 1 if launcher.place() else run.processes
+    processes = 1 if launcher.set_rank_variables() else run.processes
     if run.device != "cpu":
         gpus.refuse_unusable(run, processes)
     if not run.runtime.force:
@@ -82,7 +82,7 @@ def check_machine(run: Run) -> None:
 
 
 @contextmanager
-def storing(folder: Path) -> Iterator[None]:
+def explain_storage_errors(folder: Path) -> Iterator[None]:
     """Convert a failed write into a `StorageError` that names the results folder."""
     try:
         yield
@@ -90,7 +90,7 @@ def storing(folder: Path) -> Iterator[None]:
         if (failure := storage_error(error, folder.parent)) is None:
             raise
         with suppress(OSError):  # incomplete; the previous checkpoint is intact, and the log needs the space
-            (record.partial(folder) / "checkpoint.new").unlink(missing_ok=True)
+            (record.partial_folder(folder) / "checkpoint.new").unlink(missing_ok=True)
         raise failure from error
 
 
@@ -104,7 +104,7 @@ def lock(folder: Path, stop: Stop | None) -> Iterator[None]:
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a+b", buffering=0) as file:
         told = False
-        while (mine := locked(file)) is False:
+        while (mine := try_lock(file)) is False:
             if stop is not None and stop.requested is not None:
                 raise Interrupted(stop.requested)
             if not told:
@@ -126,13 +126,13 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
     Another process may have trained the run while this one waited for the lock.
     """
     folder = folder_of(results, run)
-    with storing(folder), lock(folder, stop):
+    with explain_storage_errors(folder), lock(folder, stop):
         with suppress(OSError):
             folder.rmdir()  # Snakemake creates an empty folder before the job
         record.finish_replacing(folder)
-        if integrity.holds(folder, run):
+        if integrity.is_valid(folder, run):
             return False
-        if (older := integrity.actual(folder)) != folder:
+        if (older := integrity.resolve_record_folder(folder)) != folder:
             say(f"{run.id} is trained again: today's code gives other results than 0.1.0, which wrote {older}")
         record.set_damaged_aside(folder)
         if (seconds := run.estimate().seconds) > 60:
@@ -141,22 +141,22 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         deterministic_kernels()
         torch.utils.deterministic.fill_uninitialized_memory = False  # a pass over each new tensor, which nothing reads
         allocator.release_freed_memory()
-        training = training_of(run, data)
+        training = build_training(run, data)
         recorder = Recorder(folder, run, items, stop)
         try:
-            while not ended(training, recorder, data):
-                training = training_of(run, data)
+            while not train_to_end(training, recorder, data):
+                training = build_training(run, data)
         except BaseException:
             recorder.close(1, {})
             raise
     return True
 
 
-def ended(training: Training, recorder: Recorder, data: Dataset | None) -> bool:
+def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -> bool:
     """Train to the end. Returns False if the checkpoint was unusable, so that a new `Training` object is needed."""
     try:
-        loop.run(training, recorder, data)
-    except loop.Unusable:
+        loop.run_loop(training, recorder, data)
+    except loop.UnusableCheckpoint:
         return False
     finally:
         if close := getattr(training, "close", None):  # only trainings with several processes have it
@@ -173,22 +173,22 @@ def train(
     or Slurm started this process, rank 0 trains, and the other ranks provide workers for its runs, one run after the
     other.
     """
-    runs = [run.of_data_there() for run in runs]
-    where = launcher.place()
+    runs = [run.with_local_data() for run in runs]
+    where = launcher.set_rank_variables()
     for run in runs if again and not (where and where.rank) else ():
-        integrity.count_for(folder_of(results, run), "")
-        record.kept(folder_of(results, run)).unlink(missing_ok=True)
+        integrity.override_validity(folder_of(results, run), "")
+        record.summary_backup_path(folder_of(results, run)).unlink(missing_ok=True)
     if where is None:
         return train_here(runs, results, items or {})
     for run in runs:
         if run.launcher is None:
             raise SettingError("run", run.id, "computes in one process: start it without torchrun or srun")
-    launcher: Any = pkgutil.resolve_name(runs[0].launcher or "")
+    engine: Any = pkgutil.resolve_name(runs[0].launcher or "")
     if where.rank:
         by_id = {run.id: run for run in runs}
-        launcher.follow(where, lambda name: (by_id[name], load_data(data_key(by_id[name]))))
+        engine.follow(where, lambda name: (by_id[name], load_data(data_key(by_id[name]))))
         return []
-    with launcher.together(where, runs[0].runtime):
+    with engine.together(where, runs[0].runtime):
         return train_here(runs, results, items or {})
 
 
@@ -197,7 +197,7 @@ def train_here(runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[
 
     All devices and data sets are checked before the first training. Only one data set is in memory at a time.
     """
-    waiting = list({run.id: run for run in runs if not integrity.holds(folder_of(results, run), run)}.values())
+    waiting = list({run.id: run for run in runs if not integrity.is_valid(folder_of(results, run), run)}.values())
     for run in waiting:
         run.check()  # against the images found on this machine
         check_machine(run)

@@ -34,7 +34,7 @@ from unlocked.papers.run import OVERHEAD
 from unlocked.planning import gpus
 from unlocked.planning.config import ROOT, SCALES
 from unlocked.planning.plan import Plan
-from unlocked.store.integrity import existing_part
+from unlocked.store.integrity import closest_existing
 from unlocked.vision import data, models
 
 CLUSTER = "snakemake-executor-plugin-slurm"
@@ -69,7 +69,7 @@ def examine(root: Path, results: Path) -> Iterator[Finding]:
     tested = (3, 11) <= sys.version_info[:2] <= (3, 13)
     yield Finding("python", platform.python_version(), "" if tested else "use Python 3.11 to 3.13")
     locked = dict(re.findall(r"^([\w.-]+)==([\w.]+)", (ROOT / "requirements.lock").read_text(), re.MULTILINE))
-    yield from (version(name, locked.get(name)) for name in PACKAGES)
+    yield from (check_version(name, locked.get(name)) for name in PACKAGES)
     yield Finding("cores", f"{usable_cores()} usable of {os.cpu_count()}")
     memory = psutil.virtual_memory()
     yield Finding("memory", f"{human_bytes(memory.total)}, {human_bytes(memory.available)} free")
@@ -79,9 +79,9 @@ def examine(root: Path, results: Path) -> Iterator[Finding]:
             yield Finding(f"data {name}", data.source(name, root))
         except DataError as error:
             yield Finding(f"data {name}", "not found", one_line(error))
-    yield slurm()
-    yield storage(results)
-    yield from surroundings()
+    yield check_slurm()
+    yield check_storage(results)
+    yield from check_surroundings()
 
 
 def _gpu() -> Finding:
@@ -110,7 +110,7 @@ def _gpu_problem(index: int) -> str:
     return ""
 
 
-def surroundings() -> Iterator[Finding]:
+def check_surroundings() -> Iterator[Finding]:
     """Report unusual properties of this machine's setup, and their consequences."""
     if str(paths.HOME) in os.environ.get("HOME", "") + os.environ.get("XDG_CACHE_HOME", ""):
         yield Finding("home", "none that can be written", f"caches go to {paths.HOME} in the current folder; set HOME")
@@ -124,12 +124,12 @@ def surroundings() -> Iterator[Finding]:
         yield Finding("owner", "the checkout belongs to another user", advice)
     if paths.SOURCE is not None and source_index.git("rev-parse", "HEAD") is None:
         yield Finding("commit", "the code is in no repository of its own", "records name no commit: git clone it")
-    if (here := launcher.place()) is not None:
+    if (here := launcher.set_rank_variables()) is not None:
         advice = "trainings wait for the others: to train alone, unset RANK, or start it without srun"
         yield Finding("ranks", f"this is process {here.rank} of {here.size}", advice)
 
 
-def version(name: str, locked: str | None) -> Finding:
+def check_version(name: str, locked: str | None) -> Finding:
     """Check whether a package is installed, in the version `locked` of `requirements.lock`."""
     try:
         here = metadata.version(name)
@@ -144,7 +144,7 @@ def usable_cores() -> int:
     return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 
 
-def slurm() -> Finding:
+def check_slurm() -> Finding:
     if shutil.which("sbatch") is None:
         return Finding("slurm", "not found: everything runs on this machine")
     try:
@@ -154,9 +154,9 @@ def slurm() -> Finding:
         return Finding("slurm", "installed, does not answer", "start slurmctld, or ask the cluster's administrators")
 
 
-def storage(results: Path) -> Finding:
+def check_storage(results: Path) -> Finding:
     """Check whether results can be written, and whether there is enough free space."""
-    place = existing_part(results)
+    place = closest_existing(results)
     free = shutil.disk_usage(place).free
     advice = f"free {FREE_GB} GB" if free < FREE_GB * 1e9 else ""
     if not os.access(place, os.W_OK):
@@ -197,7 +197,7 @@ def costs(plan: Plan, factor: float, device: str) -> Iterator[dict[str, Any]]:
         }
 
 
-def examined(root: Path, results: Path) -> dict[str, Any]:
+def build_report(root: Path, results: Path) -> dict[str, Any]:
     """Return the whole report as plain values: the findings, and the cost of every scale."""
     working = (f"cuda:{index}" if index else "cuda" for index in range(gpus.count()) if not _gpu_problem(index))
     device = next(working, "cpu")

@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 ADDRESS = "UNLOCKED_WARM"  # environment variable of jobs: the workflow's `sys.prefix` and the path of its socket
-YOURSELF = b"\xff"  # reply instead of an exit code: the job has to run the command itself
+RUN_ALONE = b"\xff"  # reply instead of an exit code: the job has to run the command itself
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 
-def ask(words: Sequence[str]) -> int | None:
+def run_in_server(words: Sequence[str]) -> int | None:
     """Run a command in the preloaded process, with output to this process's streams.
 
     Returns the exit code, or None if this process has to run the command itself. The command is also stopped if this
@@ -44,7 +44,7 @@ def ask(words: Sequence[str]) -> int | None:
         finally:
             for number, handler in zip(SIGNALS, before, strict=True):
                 signal.signal(number, handler)
-        if reply not in (b"", YOURSELF):
+        if reply not in (b"", RUN_ALONE):
             return reply[0]
         if not (stopped or reply):
             print("unlocked: the preloaded process was ended; this job runs its command itself", file=sys.stderr)

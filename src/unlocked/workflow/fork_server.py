@@ -26,12 +26,12 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from unlocked import fingerprint
-from unlocked.planning.plan import WHOLE, Plan
+from unlocked.planning.plan import PRELOADED, Plan
 from unlocked.training import allocator
-from unlocked.workflow.fork_client import ADDRESS, YOURSELF
+from unlocked.workflow.fork_client import ADDRESS, RUN_ALONE
 
 MESSAGE = 2**18  # largest message in bytes
-Act = Callable[[list[str]], int]  # runs a command, given its arguments, and returns its exit code
+Command = Callable[[list[str]], int]  # runs a command, given its arguments, and returns its exit code
 
 
 def listen(plan: Plan) -> None:
@@ -66,7 +66,7 @@ def start(listener: socket.socket, plan: Plan) -> None:
     """
     with listener:  # closed here, so that waiting jobs notice if the process dies
         select.select([listener], [], [])
-        content, number = pickled(plan), listener.fileno()
+        content, number = pickle_plan(plan), listener.fileno()
         own = os.environ | {"OMP_NUM_THREADS": "1", ADDRESS: ""}  # a process with threads cannot fork safely
         line = [sys.executable, "-m", "unlocked", "item", "all", "--serve", str(number)]
         # A new session, so that an interrupt at the terminal reaches each fork only once, through its job.
@@ -77,7 +77,7 @@ def start(listener: socket.socket, plan: Plan) -> None:
         process.stdin.flush()  # type: ignore[union-attr]
 
 
-def pickled(plan: Plan) -> bytes:
+def pickle_plan(plan: Plan) -> bytes:
     """Pickle the plan.
 
     The plan caches what it computes, so Snakemake's own thread may change it meanwhile. Then pickling is tried again.
@@ -88,13 +88,13 @@ def pickled(plan: Plan) -> bytes:
     return pickle.dumps(plan)
 
 
-def serve(number: int, act: Act) -> int:
+def serve(number: int, act: Command) -> int:
     """Run the preloaded process: fork for every job that connects, until standard input is closed. Returns 0.
 
     `number` is the file descriptor of the listening socket. `act` runs a command.
     """
     try:
-        WHOLE.append(pickle.load(sys.stdin.buffer))
+        PRELOADED.append(pickle.load(sys.stdin.buffer))
     except (EOFError, pickle.UnpicklingError):  # the workflow has ended
         return 0
     allocator.keep_freed_memory()  # for the forks, which inherit it
@@ -114,7 +114,7 @@ def serve(number: int, act: Act) -> int:
     return 0
 
 
-def fork(listener: socket.socket, act: Act, teach: socket.socket) -> set[int]:
+def fork(listener: socket.socket, act: Command, teach: socket.socket) -> set[int]:
     """Accept a connection and fork for its job. Returns the process id of the fork.
 
     The result is empty if there is no fork: `wake` connects without a command, and after an edit of the code, jobs run
@@ -124,14 +124,14 @@ def fork(listener: socket.socket, act: Act, teach: socket.socket) -> set[int]:
     text, outputs, *_ = socket.recv_fds(line, MESSAGE, 2)
     words, forks = text.decode().split("\0"), set[int]()
     if text and fingerprint.is_edited():  # the job works alone, with the new code
-        line.sendall(YOURSELF)
+        line.sendall(RUN_ALONE)
     elif text:
         with suppress(Exception, SystemExit):  # the fork will fail the same way and report it
             prepare(words)
         gc.freeze()
         if (pid := os.fork()) == 0:
             listener.close()
-            answer(line, outputs, lambda: act(words), teach)
+            run_job(line, outputs, lambda: act(words), teach)
         forks.add(pid)
     line.close()
     for descriptor in outputs:
@@ -145,12 +145,12 @@ def prepare(words: list[str]) -> None:
     from unlocked.training import runner
 
     if words[0] == "item":
-        build.share()
+        build.preload()
     if words[0] == "train":
-        runner.share(WHOLE[0].runs[words[words.index("--runs") + 1]])
+        runner.preload(PRELOADED[0].runs[words[words.index("--runs") + 1]])
 
 
-def answer(line: socket.socket, outputs: Sequence[int], act: Callable[[], int], teach: socket.socket) -> None:
+def run_job(line: socket.socket, outputs: Sequence[int], act: Callable[[], int], teach: socket.socket) -> None:
     """Run a job's command in this fork, with the job's output streams, send the exit code, and end the process.
 
     The names of newly imported modules go to the preloaded process through `teach`, so that later forks have them.

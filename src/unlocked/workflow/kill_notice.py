@@ -14,7 +14,7 @@ from unlocked._utils.console import say
 ANSWERED = {signal.SIGINT, signal.SIGTERM}  # for these, the training saves a checkpoint and prints a message itself
 
 
-def last_words(status: int, run: str) -> str | None:
+def describe_kill(status: int, run: str) -> str | None:
     """Return a message with the run, the signal that killed it and what to do next.
 
     Returns None if no signal ended the run, or one that the training reports itself. `status` is the exit status that
@@ -29,7 +29,7 @@ def last_words(status: int, run: str) -> str | None:
 
 def main(status: int, run: str) -> int:
     """Print the message, if any, and return `status`, so that the job ends with the exit status of the training."""
-    if line := last_words(status, run):
+    if line := describe_kill(status, run):
         say(line)
     return status
 

@@ -20,8 +20,6 @@ from unlocked._utils.paths import PROGRAM
 from unlocked._utils.units import human_time, plural
 from unlocked.workflow.scheduling import Call
 from unlocked.workflow.terminal import STATUS
-from unlocked.workflow.terminal import TERMINAL as TERMINAL
-from unlocked.workflow.terminal import Brief as Brief
 
 EVERY = 30.0  # least seconds between two lines of a log; later a tenth of the time so far, so that days take few lines
 TICK = 1.0  # seconds between two looks at the jobs

@@ -21,23 +21,22 @@ from typing import Any
 
 from unlocked import fingerprint
 from unlocked._utils import paths
-from unlocked._utils.console import say as say
+from unlocked._utils.console import say
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config, published
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.planning.resources import Resources, of_job
+from unlocked.planning.resources import Resources, estimate_job
 from unlocked.settings import Settings, build, dotted, setting
-from unlocked.store.integrity import existing_part, refuse_impossible
+from unlocked.store.integrity import closest_existing, refuse_impossible
 from unlocked.workflow import snakemake_patches, targets, terminal
-from unlocked.workflow.progress import Progress as Progress
-from unlocked.workflow.progress import what_to_open as what_to_open
+from unlocked.workflow.progress import Progress, what_to_open
 from unlocked.workflow.scheduling import Call
 
 STARTED = time.time()
 FULL_BYTES = 2**20  # free space below which a disk counts as full
-OF_TRAININGS = ("items", "claims", "training", "regimes", "pilot")  # parts of a scale that `settings_of` leaves out
+OF_TRAININGS = ("items", "claims", "training", "regimes", "pilot")  # parts of a scale that `settings_digest` leaves out
 SHORT = 0.1  # runs shorter than this fraction of `job_minutes` can share a job
 NO_BRACES = r"[^{}]+"  # for folder names, because Snakemake reads braces as wildcards
 TRUTH = {"true": True, "false": False}  # Snakemake passes these words of a command line on as text
@@ -87,7 +86,7 @@ class Setup:
                 choose("--config", key, sorted(dotted(WorkflowSettings) | config.runtime_names(*PAPERS)))
             own = build(WorkflowSettings, given)
             for paper in PAPERS:
-                published.of_paper(paper)
+                published.read_user_values(paper)
             results, figures = Path(own.results), Path(own.figures)
             for folder in (results, figures):
                 refuse_impossible(folder)
@@ -120,7 +119,7 @@ def refuse_unknown_targets(arguments: Sequence[str], snakefile: str) -> None:
     one has other targets.
     """
     program, *words = arguments
-    if "snakemake" in program and _is_ours(snakefile) and (line := targets.unknown(words, config.ROOT)):
+    if "snakemake" in program and _is_ours(snakefile) and (line := targets.explain_unknown(words, config.ROOT)):
         sys.exit(f"unlocked: {line}")
 
 
@@ -199,10 +198,10 @@ def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
 
 def was_shipped(item: Item, scale: str) -> bool:
     """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
-    return paths.found(item.stem(paths.FIGURES, scale).with_suffix(".json")).is_file()
+    return paths.current_path(item.stem(paths.FIGURES, scale).with_suffix(".json")).is_file()
 
 
-def as_it_is(value: Any) -> Callable[[Any], Any]:
+def as_parameter(value: Any) -> Callable[[Any], Any]:
     """Return a value as a parameter of a rule. The function keeps Snakemake from reading its braces as wildcards."""
     return lambda wildcards: value
 
@@ -210,7 +209,7 @@ def as_it_is(value: Any) -> Callable[[Any], Any]:
 @functools.cache
 def resources_of(run: Run, attempt: int = 1) -> Resources:
     """Return the resources that a run's job requests. Cached, because Snakemake asks for them often."""
-    return of_job([run], attempt)
+    return estimate_job([run], attempt)
 
 
 def group_of(plan: Plan, run: Run) -> str | None:
@@ -239,14 +238,17 @@ def item_code(item: Item) -> str:
     parts = [*map(fingerprint.function, (own.build, "unlocked.items.output.save")), own.title, own.caption]
     parts += map(repr, item.cells)
     if own.kind == "table":
-        parts += [fingerprint.function("unlocked.planning.published.beside"), published.digest(item.paper, item.id)]
+        parts += [
+            fingerprint.function("unlocked.planning.published.add_published"),
+            published.digest(item.paper, item.id),
+        ]
     if item.paper == CLAIMS:
         parts.append((config.CONFIGS / "claims.yaml").read_text(encoding="utf-8"))
         parts += [repr(published.read_cells(paper)) for paper in PAPERS]
     return fingerprint.digest(*parts)
 
 
-def settings_of(setup: Setup, item: Item) -> str:
+def settings_digest(setup: Setup, item: Item) -> str:
     """Return a fingerprint of the scale's settings for an item's paper, or for the claims.
 
     Settings of trainings are left out, because the records contain them.
@@ -259,7 +261,7 @@ def settings_of(setup: Setup, item: Item) -> str:
     return fingerprint.digest(repr(known), repr(setup.plan.scale.seeds))
 
 
-def code_of(item: Item) -> Callable[[Any], str]:
+def code_parameter(item: Item) -> Callable[[Any], str]:
     """Return `item_code` as a parameter of a rule, so that it is computed only for the items that a call builds."""
     return lambda wildcards: item_code(item)
 
@@ -280,7 +282,7 @@ def outputs(setup: Setup, item: Item, report: Callable[..., Any]) -> dict[str, A
 def check_folders(setup: Setup) -> None:
     """End Snakemake with one line, before any job, if the folder for results or figures is not writable."""
     for folder in (setup.results, setup.figures):
-        if not os.access(existing := existing_part(folder), os.W_OK):
+        if not os.access(existing := closest_existing(folder), os.W_OK):
             sys.exit(f"unlocked: {existing} cannot be written: make it writable, or --config results=... figures=...")
 
 
@@ -298,6 +300,6 @@ def explain_failure(setup: Setup) -> None:
     logs = [path for path in setup.results.rglob("logs/**/*.log") if path.stat().st_mtime >= STARTED]
     last = [path.read_text(encoding="utf-8", errors="replace").rstrip().rpartition("\n")[2] for path in logs]
     lines = [line for line in dict.fromkeys(last) if line.startswith("unlocked: ")]
-    if not lines and shutil.disk_usage(existing_part(setup.results)).free < FULL_BYTES:  # no log could be written
+    if not lines and shutil.disk_usage(closest_existing(setup.results)).free < FULL_BYTES:  # no log could be written
         lines = [f"unlocked: {storage_error(OSError(errno.ENOSPC, ''), setup.results)}"]
     print(*lines, sep="\n", file=sys.stderr)

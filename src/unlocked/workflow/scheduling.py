@@ -25,7 +25,7 @@ EVERY = "*"  # value of that variable for all runs
 RULES = "train", "train_processes"
 
 
-def came_later(records: Iterable[str], files: Iterable[str]) -> bool:
+def is_newer_than_items(records: Iterable[str], files: Iterable[str]) -> bool:
     """Return whether a record is newer than the files drawn from it.
 
     Uses the time at which the record was copied here (ctime), because copies can keep old modification times.
@@ -47,7 +47,7 @@ class Call:
         }  # a workflow that imports this one can rename them
         on_cpu = plan.runtime.get("device", "cpu") == "cpu"
         self.forks = on_cpu and plan.runtime.get("threads", 1) == 1  # whether jobs are forks of the preloaded process
-        self.holds = functools.cache(lambda name: integrity.holds(self.folder(name), plan.runs[name]))
+        self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), plan.runs[name]))
         self.listen, self.start_early = (
             functools.cache(lambda: fork_server.listen(plan)),
             functools.cache(self._start_early),
@@ -72,7 +72,7 @@ class Call:
         Release 0.1.0 named the folders of records differently. The path of such a record contains `/./`, so that it
         matches no rule's output and Snakemake does not try to make it.
         """
-        if (place := integrity.actual(folder)) != folder and self.holds(folder.name):
+        if (place := integrity.resolve_record_folder(folder)) != folder and self.is_valid(folder.name):
             return f"{place.parent}/./{place.name}/summary.json"
         return str(folder / "summary.json")
 
@@ -84,11 +84,11 @@ class Call:
         such run.
         """
         data = (self.plan.runs.get(name) or self.plan.runs[choose("run", name, self.plan.runs)]).data_set
-        if self.workflow.is_main_process and not self.holds(name):
+        if self.workflow.is_main_process and not self.is_valid(name):
             self._make_again(self.summaries([name]))
             self.start_early()
             if self.workflow.touch and not self.workflow.dryrun:
-                integrity.count_for(self.folder(name), self.plan.runs[name].code)
+                integrity.override_validity(self.folder(name), self.plan.runs[name].code)
         return [str(self.results / "data" / f"{data.name}.json")] if data else []
 
     def needs_of_item(self, item: Item, files: Iterable[str]) -> Callable[[Any], list[str]]:
@@ -103,7 +103,9 @@ class Call:
                 self._make_again(files)
                 return []
             read = self.summaries(item.runs)
-            if self.workflow.is_main_process and (not all(map(self.holds, item.runs)) or came_later(read, files)):
+            if self.workflow.is_main_process and (
+                not all(map(self.is_valid, item.runs)) or is_newer_than_items(read, files)
+            ):
                 self._make_again(files)
             return read
 

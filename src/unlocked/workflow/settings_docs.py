@@ -20,7 +20,7 @@ HEAD = ("setting", "type", "default", "allowed", "meaning", "of")
 Declared = Iterable[tuple[str, Spec]]  # pairs of dotted name and declaration
 
 
-def table(*owners: Declared) -> str:
+def render_table(*owners: Declared) -> str:
     """Return a Markdown table of the settings of one or more owners, e.g. kinds of run.
 
     A setting that means the same for several owners has one row. Its last column names them by their number, starting
@@ -39,31 +39,33 @@ def table(*owners: Declared) -> str:
     return "".join(f"| {' | '.join(row[:columns])} |\n" for row in (HEAD, ["---"] * len(HEAD), *rows))
 
 
-def fixed(spec: Spec) -> bool:
+def is_fixed(spec: Spec) -> bool:
     """Return whether a setting allows only one value. Such settings select the kind of run."""
     return len(spec.rule.allowed() or ()) == 1
 
 
 def about(kind: type[Run]) -> str:
-    chosen = ", ".join(f"{spec.name} = {spec.default}" for spec in specs(kind) if fixed(spec))
+    chosen = ", ".join(f"{spec.name} = {spec.default}" for spec in specs(kind) if is_fixed(spec))
     return f"`{kind.__name__}`: {first_line(kind)}" + f" ({chosen})" * bool(chosen)
 
 
-def free(kind: type[Run]) -> list[tuple[str, Spec]]:
+def free_settings(kind: type[Run]) -> list[tuple[str, Spec]]:
     """Return the settings that users can choose for this kind of run, except those for how it is executed."""
-    return [(name, spec) for name, spec in names(kind) if not name.startswith("runtime.") and not fixed(spec)]
+    return [(name, spec) for name, spec in names(kind) if not name.startswith("runtime.") and not is_fixed(spec)]
 
 
-def page() -> str:
+def render_page() -> str:
     parts = [ABOUT]
     for key, paper in PAPERS.items():
         kinds = "".join(f"{number}. {about(kind)}\n" for number, kind in enumerate(paper.kinds, 1))
         parts.append(f"## {paper.title}\n\n`paper: {key}`. Kinds of run:\n\n{kinds}")
-        parts.append(table(*map(free, paper.kinds)))
+        parts.append(render_table(*map(free_settings, paper.kinds)))
     runtimes = "".join(f"{number}. {first_line(cls)}\n" for number, cls in enumerate(RUNTIMES, 1))
-    parts += [RUNTIME, runtimes, table(*map(names, RUNTIMES))]
+    parts += [RUNTIME, runtimes, render_table(*map(names, RUNTIMES))]
     scales = [pair for key, paper in PAPERS.items() for pair in names(paper.scale, f"{key}.")]
-    return "\n".join([*parts, SCALES, table([*names(ScaleHead), *scales]), WORKFLOW, table(names(WorkflowSettings))])
+    return "\n".join(
+        [*parts, SCALES, render_table([*names(ScaleHead), *scales]), WORKFLOW, render_table(names(WorkflowSettings))]
+    )
 
 
 ABOUT = """# Settings

@@ -30,7 +30,7 @@ PROFILE = re.compile(r"--(?:workflow-)?profile[= ](\S+)")
 CORES, CONFIG = ("--cores", "-c", "--jobs", "-j"), ("--config", "-C")  # options of Snakemake
 
 
-def known(root: Path) -> list[str]:
+def list_targets(root: Path) -> list[str]:
     """Return the names of everything that can be built: rules, groups, then figures and tables."""
     files = sorted((root / "configs").glob("*/items.yaml"))
     rules = [root / "Snakefile", *sorted((root / "workflow" / "rules").glob("*.smk"))]
@@ -39,12 +39,12 @@ def known(root: Path) -> list[str]:
     return [*named, *(path.parent.name for path in files), *items]
 
 
-def listed(root: Path) -> str:
+def describe_targets(root: Path) -> str:
     """Return a sentence with the names of all targets, for help texts."""
-    return f"What can be built: all, {', '.join(name for name in known(root) if name != 'all')}."
+    return f"What can be built: all, {', '.join(name for name in list_targets(root) if name != 'all')}."
 
 
-def asked_for(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]:
+def find_targets(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]:
     """Yield the targets in a command line.
 
     These are the arguments at its start that look like names, and later ones that begin with one of the `prefixes` (the
@@ -59,18 +59,18 @@ def asked_for(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]:
             yield word
 
 
-def unknown(words: Sequence[str], root: Path) -> str | None:
+def explain_unknown(words: Sequence[str], root: Path) -> str | None:
     """Return one line about the first unknown target, with the three closest names, or None if all targets exist."""
-    names = known(root)
+    names = list_targets(root)
     groups = [path.parent.name for path in (root / "configs").glob("*/items.yaml")]
-    for word in asked_for(words, groups):
+    for word in find_targets(words, groups):
         if word not in names and word not in INNER:
             nearest = difflib.get_close_matches(word, names, n=3, cutoff=0.0)
             return f"there is no target {word!r}: did you mean {', '.join(nearest)}? {paths.PROGRAM} --help lists all"
     return None
 
 
-def elsewhere(words: Sequence[str]) -> bool:
+def runs_on_cluster(words: Sequence[str]) -> bool:
     """Return whether a command line sends jobs to other machines, by an executor or by a profile that names one.
 
     Then `--cores` must not be added: it would limit every job to the number of cores of this machine.
@@ -81,7 +81,7 @@ def elsewhere(words: Sequence[str]) -> bool:
     return any(map(EXECUTOR.search, (line, *texts)))
 
 
-def arguments(words: Sequence[str]) -> list[str]:
+def snakemake_arguments(words: Sequence[str]) -> list[str]:
     """Return Snakemake's arguments for a user's command line.
 
     All cores are used unless the user gives a number. Settings are moved to the end, because Snakemake would treat a
@@ -94,7 +94,7 @@ def arguments(words: Sequence[str]) -> list[str]:
             settings.append(word)
         elif word not in CONFIG:
             rest.append(word)
-    cores = [] if any(word.split("=")[0] in CORES for word in words) or elsewhere(words) else ["--cores", "all"]
+    cores = [] if any(word.split("=")[0] in CORES for word in words) or runs_on_cluster(words) else ["--cores", "all"]
     return [*rest, *cores, *(["--config", *settings] if settings else [])]
 
 
@@ -112,12 +112,12 @@ def is_command(words: Sequence[str], commands: Mapping[str, str]) -> bool:
 def build(words: Sequence[str], root: Path) -> None:
     """Replace this process by Snakemake, which runs the workflow in `root` and works in the current folder."""
     if {"-h", "--help"} & {*words}:
-        print(f"{USAGE}\n{listed(root)}")
+        print(f"{USAGE}\n{describe_targets(root)}")
         return
-    if wrong := unknown(words, root) or paths.closed(words):
+    if wrong := explain_unknown(words, root) or paths.unwritable_message(words):
         sys.exit(f"unlocked: {wrong}")
     if importlib.util.find_spec("snakemake") is None:
         raise ModuleNotFoundError(name="snakemake")
     sys.stdout.flush()
-    line = [sys.executable, "-m", "snakemake", "--snakefile", str(root / "Snakefile"), *arguments(words)]
+    line = [sys.executable, "-m", "snakemake", "--snakefile", str(root / "Snakefile"), *snakemake_arguments(words)]
     os.execv(sys.executable, line)

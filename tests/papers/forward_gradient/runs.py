@@ -28,9 +28,9 @@ TINY: dict[str, Any] = {
 
 
 @functools.cache
-def bases() -> config.Bases:
+def bases() -> config.RunFactory:
     overrides = [f"forward_gradient.training.{key}={value}" for key, value in TINY.items()]
-    return config.Bases(PAPERS["forward_gradient"], config.load_scale("quick", overrides), {"wandb": "disabled"})
+    return config.RunFactory(PAPERS["forward_gradient"], config.load_scale("quick", overrides), {"wandb": "disabled"})
 
 
 def tiny(**settings: Any) -> Any:

@@ -131,7 +131,7 @@ def test_schedules() -> None:
 
 def test_details_of_the_released_code() -> None:
     """The paper's scale uses the options `as_released`; they change a run's id, and runs with them train."""
-    paper = config.Bases(PAPERS["forward_gradient"], config.load_scale("paper"), {}).run({}).model
+    paper = config.RunFactory(PAPERS["forward_gradient"], config.load_scale("paper"), {}).run({}).model
     assert (paper.init, paper.auxiliaries) == ("as_released", "as_released")
     usual, released = (
         {"guess": "ntk", "auxiliary": "mlp", "model__init": name, "model__auxiliaries": name}
@@ -280,7 +280,9 @@ def test_cells_of_the_papers_settings_train(tmp_path: Path, cell: dict[str, Any]
         "data.train_limit": 8, "data.test_limit": 2, "optim.batch_size": 4, "optim.epochs": 1, "evaluation.points": 1,
         "measure.batches": 1, "measure.batch_size": 4,
     }  # fmt: skip
-    run = config.Bases(PAPERS["forward_gradient"], config.load_scale("paper"), {"wandb": "disabled"}).run(small | cell)
+    run = config.RunFactory(PAPERS["forward_gradient"], config.load_scale("paper"), {"wandb": "disabled"}).run(
+        small | cell
+    )
     assert run.model.width == 1
     pixels = torch.randint(256, (10, 3, 32, 32), generator=torch.Generator().manual_seed(0)).byte()
     labels, classes = torch.arange(10), run.data.shape["classes"]

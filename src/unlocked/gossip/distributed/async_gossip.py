@@ -30,7 +30,7 @@ from unlocked.gossip.compression import bits_of
 from unlocked.gossip.distributed import buffers, start
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
-from unlocked.gossip.distributed.parameters import Worker, layout_of, real, trained
+from unlocked.gossip.distributed.parameters import ModelVectors, layout_of, real, trained
 from unlocked.gossip.distributed.rendezvous import interface_address
 from unlocked.gossip.distributed.steps import Steps, module_of
 
@@ -106,10 +106,10 @@ class AsyncGossip:
             start.agree(model, parameters, settings, within)
         if self._part:  # only the first rank of a worker gossips
             self._graph, constants = start.network(workers=1, **settings)
-        self._vectors = Worker(parameters, constants)
+        self._vectors = ModelVectors(parameters, constants)
         self._vectors.layout = layout_of(parameters, model)
         if outer is not None and not self._part:
-            self._vectors.led_by(outer)
+            self._vectors.set_outer_optimizer(outer)
         self._changed = self._vectors.changed  # its lock guards the following attributes
         self._counts: dict[str, Any] = {"steps": 0, "timed": 0, "seconds": 0.0}  # timed gradients, their seconds
         self._stepped: float | None = None  # time of the last step, or None if the next gradient is not to be timed

@@ -50,16 +50,7 @@ from unlocked.gossip.distributed.exchange import Memory
 from unlocked.gossip.distributed.ledger import Ledger, wide
 from unlocked.gossip.distributed.streams import Answering, Offering, Stream, Turns
 from unlocked.gossip.distributed.vectors import Vectors
-from unlocked.gossip.distributed.wire import (
-    GONE,
-    PROOF_SECONDS,
-    Channel,
-    admit,
-    hang_up,
-    introduced,
-    read,
-    start_thread,
-)
+from unlocked.gossip.distributed.wire import GONE, PROOF_SECONDS, Channel, admit, handshake, hang_up, read, start_thread
 from unlocked.gossip.schedule import communications_owed
 
 LOG = logging.getLogger("unlocked.gossip")
@@ -241,7 +232,7 @@ class Averaging:
         with self.changed:
             own = self._where, self.vectors.layout, self.timeout
         try:
-            channel, (peer, where, layout, timeout) = introduced(sock, self.key, self.rank, *own, server=server)
+            channel, (peer, where, layout, timeout) = handshake(sock, self.key, self.rank, *own, server=server)
             sock.settimeout(max(self.timeout, PROOF_SECONDS))
             with self._greeting[peer]:
                 if layout != own[1]:
@@ -498,9 +489,9 @@ class Averaging:
             reason = "it sent an unknown message"
         except Exception as error:
             self.fail(error)
-        self._part(link, reason)
+        self._disconnect(link, reason)
 
-    def _part(self, link: Link, reason: str) -> None:
+    def _disconnect(self, link: Link, reason: str) -> None:
         """Disconnect a neighbour and continue without it. `reason` is "" if its connection has ended by itself."""
         with self.changed:
             del self._links[link.peer]

@@ -21,7 +21,7 @@ from unlocked.gossip.distributed import buffers
 from unlocked.gossip.distributed.averaging import DIAL_SECONDS, LATEST, LOG, Averaging
 from unlocked.gossip.distributed.means import Plan, Shown, Verdict
 from unlocked.gossip.distributed.reduction import Reduction
-from unlocked.gossip.distributed.wire import GONE, Channel, Stranger, introduced, limit_silence, start_thread
+from unlocked.gossip.distributed.wire import GONE, Channel, Stranger, handshake, limit_silence, start_thread
 
 SECONDS_BETWEEN_REPORTS = 0.1  # shortest interval between two reports of gradient times
 REFUSALS = 30  # tries to connect again after which the worker's rank is taken to belong to another process
@@ -205,7 +205,7 @@ class Client:
             pause = min(max(0.1, 2 * pause), LATEST)
             try:
                 sock = socket.create_connection(self._address, timeout=DIAL_SECONDS)
-                channel, _ = introduced(sock, own.key, own.rank, server=False)
+                channel, _ = handshake(sock, own.key, own.rank, server=False)
             except (ConnectionRefusedError, Stranger):
                 break
             except GONE:

@@ -147,7 +147,7 @@ class Watch:
         return None
 
 
-class Worker(Vectors):
+class ModelVectors(Vectors):
     """The vectors of a worker that trains a model. `read` contains the values that the model last received."""
 
     def __init__(self, parameters: list[Tensor], constants: Constants) -> None:
@@ -224,7 +224,7 @@ class Worker(Vectors):
         """Return whether the model's values differ from those that it last received."""
         return not all(torch.equal(old, new.to(old)) for old, new in zip(self._given, self._values(), strict=True))
 
-    def led_by(self, outer: Callable[[list[Tensor]], torch.optim.Optimizer]) -> None:
+    def set_outer_optimizer(self, outer: Callable[[list[Tensor]], torch.optim.Optimizer]) -> None:
         """Use an outer optimiser, created by `outer`, to turn changes of the model into changes of x."""
         if not callable(outer):
             right = "must be a function that makes one: lambda x: torch.optim.SGD(x, lr=0.7)"

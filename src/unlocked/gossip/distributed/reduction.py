@@ -19,7 +19,7 @@ from queue import SimpleQueue
 import numpy as np
 
 from unlocked.gossip.distributed.means import Plan
-from unlocked.gossip.distributed.wire import GONE, exactly, hang_up, introduced, read, send, start_thread
+from unlocked.gossip.distributed.wire import GONE, handshake, hang_up, read, recv_exact, send, start_thread
 
 COUNT, SPREAD = struct.Struct("<I"), struct.Struct("<d")  # before a chunk: workers in its mean; after all chunks
 CHUNKS, SMALLEST, LARGEST = 256, 2**11, 2**17  # chunks of a vector, unless they would have fewer or more entries
@@ -102,7 +102,7 @@ class Reduction:
         mean, count, grown = own.copy(), 0, 0.0
         if before is not None:
             (count,) = COUNT.unpack(read(before, COUNT.size))
-            exactly(before, mean.view(np.uint8).data)
+            recv_exact(before, mean.view(np.uint8).data)
         if counts:
             count, grown = merge_(mean, count, own)
         if after is not None:
@@ -119,7 +119,7 @@ class Reduction:
         """Receive the result into the chunks, each of which has been sent by then, and send it further back."""
         try:
             for chunk in chunks:
-                exactly(after, chunk.view(np.uint8).data)
+                recv_exact(after, chunk.view(np.uint8).data)
                 if before is not None:
                     send(before, chunk.view(np.uint8).data)
         except GONE as error:
@@ -149,6 +149,6 @@ class Reduction:
             self._sockets.append(sock)
             if self._aborted:
                 raise EOFError("the attempt is over")
-        introduced(sock, self._key, server=server, seconds=self._timeout)
+        handshake(sock, self._key, server=server, seconds=self._timeout)
         sock.settimeout(self._timeout)
         return sock

@@ -20,7 +20,7 @@ from datetime import timedelta
 import torch.distributed as dist
 
 from unlocked.errors import MachineError, SettingError
-from unlocked.gossip.distributed.wire import GONE, KEY, Channel, introduced, shared_key
+from unlocked.gossip.distributed.wire import GONE, KEY, Channel, handshake, shared_key
 
 LOOPBACK = "lo0" if sys.platform == "darwin" else "lo"
 START_SECONDS = 300.0  # time limit for all processes to connect: imports from a network file system can be slow
@@ -115,7 +115,7 @@ class Reception:
         while missing and (left := deadline - time.monotonic()) > 0:
             self._listener.settimeout(left)
             try:
-                channel, (rank,) = introduced(self._listener.accept()[0], self.key, server=True)
+                channel, (rank,) = handshake(self._listener.accept()[0], self.key, server=True)
             except (*GONE, ValueError):
                 continue
             missing, self.met = missing - 1, True
@@ -172,5 +172,5 @@ def lost(rank: int, host: str, error: BaseException) -> MachineError:
 def connect(host: str, port: int, key: bytes, rank: int) -> Channel:
     """Connect this rank to rank 0 and return the channel."""
     sock = socket.create_connection((host, port), timeout=START_SECONDS)
-    channel, _ = introduced(sock, key, rank, server=False, seconds=None)  # no time limit: rank 0 answers between runs
+    channel, _ = handshake(sock, key, rank, server=False, seconds=None)  # no time limit: rank 0 answers between runs
     return channel

@@ -40,7 +40,7 @@ from typing import IO, Any, cast
 from unlocked.errors import named
 from unlocked.gossip.distributed.hub import Hub
 from unlocked.gossip.distributed.means import Mean
-from unlocked.gossip.distributed.wire import GONE, admit, introduced, limit_silence, start_thread
+from unlocked.gossip.distributed.wire import GONE, admit, handshake, limit_silence, start_thread
 
 WORDS = ("timed", "share", "ask", "ping", "withdraw", "leave", "place", "about", "join")
 PATIENCE = 300.0  # seconds that all workers have to connect
@@ -86,7 +86,7 @@ class Service(Hub):
     def welcome(self, sock: socket.socket) -> None:
         """Make the handshake with a worker, then handle its messages until it disconnects."""
         with contextlib.suppress(*GONE):
-            channel, (rank,) = introduced(sock, self._key, server=True)
+            channel, (rank,) = handshake(sock, self._key, server=True)
             limit_silence(sock)
             with self.changed:
                 if rank in self.here:  # the end of its previous connection has not been noticed yet

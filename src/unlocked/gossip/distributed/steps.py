@@ -16,7 +16,7 @@ from torch.nn.parallel import DistributedDataParallel
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.averaging import LOG
-from unlocked.gossip.distributed.parameters import Watch, Worker
+from unlocked.gossip.distributed.parameters import ModelVectors, Watch
 
 PARALLEL = "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"
 
@@ -31,7 +31,7 @@ class Steps:
         self,
         model: nn.Module,
         optimizer: torch.optim.Optimizer,
-        vectors: Worker,
+        vectors: ModelVectors,
         after: Callable[[bool], None],
         grow: Callable[[list[Tensor]], None],
         within: dist.ProcessGroup | None = None,

@@ -41,7 +41,7 @@ class Stranger(EOFError):
     """Raised if the other end does not know the key or does not follow the protocol."""
 
 
-def exactly(sock: socket.socket, into: memoryview) -> None:
+def recv_exact(sock: socket.socket, into: memoryview) -> None:
     """Receive bytes from a socket until the buffer `into` is full."""
     while into:
         if not (count := sock.recv_into(into)):
@@ -52,7 +52,7 @@ def exactly(sock: socket.socket, into: memoryview) -> None:
 def read(sock: socket.socket, size: int) -> bytes:
     """Receive exactly `size` bytes."""
     data = bytearray(size)
-    exactly(sock, memoryview(data))
+    recv_exact(sock, memoryview(data))
     return bytes(data)
 
 
@@ -99,7 +99,7 @@ def prove(sock: socket.socket, key: bytes, server: bool, seconds: float | None =
     sock.settimeout(None)
 
 
-def introduced(
+def handshake(
     sock: socket.socket, key: bytes, *mine: Any, server: bool, seconds: float | None = PROOF_SECONDS
 ) -> tuple[Channel, list[Any]]:
     """Make the handshake: check that both ends know the key, then exchange introductions.
@@ -206,7 +206,7 @@ class Channel:
         if length > TEXT_MOST or size > BYTES_MOST:
             raise Stranger("a message is larger than any")
         text, data = read(self.sock, length), np.empty(size, np.uint8).data
-        exactly(self.sock, data)
+        recv_exact(self.sock, data)
 
         def arrays(found: dict[str, Any]) -> Any:
             """Replace the dtype and shape of an array by the array itself, taken from the start of `data`."""

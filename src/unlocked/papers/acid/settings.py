@@ -21,14 +21,14 @@ from unlocked.papers.run import (
     PROCESS_MB,
     THROUGHPUT,
     Budget,
+    CostEstimate,
     Data,
-    Estimate,
     Model,
     NetworkEvaluation,
     NetworkRuntime,
     Run,
-    number,
-)  # fmt: skip
+    number,  # fmt: skip
+)
 from unlocked.settings import Settings, flatten, inside, plain, setting
 from unlocked.vision import networks
 from unlocked.vision.partition import PARTITIONS
@@ -202,7 +202,7 @@ class AcidRun(Run):
         return "-".join([*kind, self.method, *graph, f"n{self.workers}", *rate, *special])
 
 
-def bookkeeping(run: AcidRun, gradients: float) -> Estimate:
+def bookkeeping(run: AcidRun, gradients: float) -> CostEstimate:
     """Estimate the cost of a run's events, graph constants and random generators, without computing gradients.
 
     `gradients` is the number of gradient events over all workers.
@@ -213,7 +213,7 @@ def bookkeeping(run: AcidRun, gradients: float) -> Estimate:
     matrix = workers**2 * isinstance(run, Momentum)
     seconds = EVENT_SECONDS * (events + edges) + EIGEN_SECONDS * workers * matrix + WORKER_SECONDS * workers
     memory = EVENT_BYTES * (events + edges) + 32 * matrix + WORKER_BYTES * workers
-    return Estimate(0, seconds, round(memory / 2**20))
+    return CostEstimate(0, seconds, round(memory / 2**20))
 
 
 @dataclass(frozen=True)
@@ -249,7 +249,7 @@ class NetworkRun(AcidRun):
         average += MEASURES_OF_DISAGREEMENT * min(of.disagreement, self.data.images)
         return points * average + {"never": 0, "final": 1, "always": points}[of.workers] * self.workers * test
 
-    def estimate(self) -> Estimate:
+    def estimate(self) -> CostEstimate:
         net = networks.cost(self.model.name, None, **self.data.shape, width=self.model.width)
         kind, gradients, gossip = self.runtime.kind, self.total_gradients, bookkeeping(self, self.total_gradients)
         overhead = OVERHEAD[kind] * (LAYERS.get(self.model.name, 1.0) if kind == "cpu" else 1.0)
@@ -259,7 +259,7 @@ class NetworkRun(AcidRun):
         seconds += self.decoding_seconds(gradients * self.optim.batch_size + self.evaluated_images)
         numbers = (3 * self.workers + 2) * net.parameters + net.activations * self.optim.batch_size
         memory = PROCESS_MB * self.processes + gossip.memory_mb + round((4 * numbers + self.data.bytes) / 2**20)
-        return Estimate(gradients, round(seconds, 1), memory)
+        return CostEstimate(gradients, round(seconds, 1), memory)
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from typing import ClassVar
 from unlocked.gossip.clock import Clock
 from unlocked.gossip.schedule import PAIRINGS
 from unlocked.papers.acid.settings import AcidRun, Baseline, Evaluation, Gossip, Momentum, bookkeeping
-from unlocked.papers.run import MOST, PROCESS_MB, Estimate, Points
+from unlocked.papers.run import MOST, PROCESS_MB, CostEstimate, Points
 from unlocked.settings import Settings, inside, setting
 
 STUDY_EVENT, STUDY_NUMBER = 3.0e-5, 2.0e-9  # seconds per event, and per coordinate of an event's vector
@@ -82,13 +82,13 @@ class AveragingBaseline(Gossip, AcidRun):
     def averagings(self) -> float:
         return self.quadratic.horizon * self.workers * self.rate / 2
 
-    def estimate(self) -> Estimate:
+    def estimate(self) -> CostEstimate:
         gossip = bookkeeping(self, self.quadratic.horizon * self.workers)
         events, dimension = self.averagings + self.total_gradients, self.quadratic.dimension
         numbers = dimension * (events + 4 * self.workers * self.evaluation.points)
         seconds = gossip.seconds + events * STUDY_EVENT + numbers * STUDY_NUMBER
         memory = gossip.memory_mb + round(8 * VECTORS * self.workers * dimension / 2**20)
-        return Estimate(self.total_gradients, round(seconds, 1), PROCESS_MB + memory)
+        return CostEstimate(self.total_gradients, round(seconds, 1), PROCESS_MB + memory)
 
 
 @dataclass(frozen=True)

@@ -20,7 +20,7 @@ from unlocked.gossip.quadratic import Quadratic
 from unlocked.gossip.schedule import COMMUNICATION, GRADIENT, Schedule
 from unlocked.gossip.simulator import Engine, consensus
 from unlocked.gossip.stacked import chain
-from unlocked.gossip.workers import Networks, Source
+from unlocked.gossip.workers import GradientSource, Networks
 from unlocked.optim import Sgd, mean_loss_
 from unlocked.papers.acid import common, gossip
 from unlocked.papers.acid.settings import Baseline
@@ -58,7 +58,7 @@ class Simulated:
     `cuts` are the ranges of events between evaluations.
     """
 
-    def __init__(self, events: Schedule, cuts: list[range], engine: Engine, source: Source) -> None:
+    def __init__(self, events: Schedule, cuts: list[range], engine: Engine, source: GradientSource) -> None:
         self.events, self.cuts, self.engine, self.source = events, cuts, engine, source
         self.spans, self.counts = len(cuts), engine.counts
 

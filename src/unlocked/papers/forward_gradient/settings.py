@@ -20,14 +20,14 @@ from unlocked.papers.run import (
     THROUGHPUT,
     Batch,
     Budget,
+    CostEstimate,
     Data,
-    Estimate,
     Model,
     NetworkEvaluation,
     NetworkRuntime,
     Run,
-    number,
-)  # fmt: skip
+    number,  # fmt: skip
+)
 from unlocked.settings import Settings, inside, setting
 from unlocked.vision import networks
 
@@ -167,7 +167,7 @@ class ForwardRun(Run):
             auxiliary_width=model.auxiliary_width,
         )
 
-    def costs(self, steps: int, factor: float, measured: float = 0, tested: int = 0) -> Estimate:
+    def costs(self, steps: int, factor: float, measured: float = 0, tested: int = 0) -> CostEstimate:
         """Estimate the cost of a run.
 
         Args:
@@ -190,7 +190,7 @@ class ForwardRun(Run):
         memory = PROCESS_MB + round((4 * numbers + self.data.bytes) / 2**20)
         seconds = (steps + measured) * each + tested * (net.forward_macs + heads.forward_macs) / THROUGHPUT[kind]
         seconds += self.decoding_seconds((steps + measured) * self.optim.batch_size + tested)
-        return Estimate(steps, round(seconds, 1), memory)
+        return CostEstimate(steps, round(seconds, 1), memory)
 
     def extra_numbers(self) -> float:
         """Return how many values are in memory besides weights, gradients, guess, SGD buffer and activations."""
@@ -268,7 +268,7 @@ class Trained(ForwardRun):
         """Cost of comparing estimates with the true gradient over the whole run, in batches of training."""
         return COMPARISON * self.evaluations * self.measure.batches * self.measure.batch_size / self.optim.batch_size
 
-    def estimate(self) -> Estimate:
+    def estimate(self) -> CostEstimate:
         images = self.data.test_images
         if self.test_statistics == "recalibrate":
             images += self.evaluation.recalibration_batches * self.optim.batch_size

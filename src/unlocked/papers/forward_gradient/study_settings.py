@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from unlocked.papers.forward_gradient.settings import FACTORS, ForwardRun, Trained
-from unlocked.papers.run import Estimate
+from unlocked.papers.run import CostEstimate
 from unlocked.settings import setting
 from unlocked.vision import networks
 
@@ -49,7 +49,7 @@ class FreshNetStudy(ForwardRun):
         names=FRESH_NET,
     )
 
-    def estimate(self) -> Estimate:
+    def estimate(self) -> CostEstimate:
         return self.costs(GRADIENTS, 1.0)
 
 

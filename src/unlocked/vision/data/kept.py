@@ -66,7 +66,7 @@ def kept(
     stats = [(os.path.relpath(path, folder), os.stat(path)) for path in files]
     known = repr([(path, stat.st_size, stat.st_mtime_ns) for path, stat in stats])
     file = f"-{hashlib.sha256(known.encode()).hexdigest()[:16]}".join(name)
-    places = folder / FOLDER, cache.place_for(folder)
+    places = folder / FOLDER, cache.cache_folder(folder)
     for place in places:
         if (found := _found(place / file, read)) is not None:
             return found

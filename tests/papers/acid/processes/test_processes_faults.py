@@ -105,7 +105,7 @@ def test_the_record_names_the_lost(short: Short, started: Started, results: Path
             yield
 
     training.advance = advance
-    loop.run(training, Recorder(record.folder_of(results, run), run), training.data)
+    loop.run_loop(training, Recorder(record.folder_of(results, run), run), training.data)
     made = record.load(record.folder_of(results, run))
     (death,) = made.summary["counts"]["deaths"]
     assert (death["worker"], death["reason"]) == (3, "was killed by SIGKILL")
@@ -187,7 +187,7 @@ def test_sigterm_checkpoints_all_and_a_restart_resumes(command: Any, results: Pa
     assert "a checkpoint is kept" in errors
     assert not psutil.wait_procs(workers, timeout=10)[1]
     folder = record.folder_of(results, start.args[0])
-    assert list(record.partial(folder).glob("checkpoint-*.pt"))
+    assert list(record.partial_folder(folder).glob("checkpoint-*.pt"))
     again, _ = start()
     _, errors = again.communicate(timeout=300)
     assert again.returncode == 0, errors

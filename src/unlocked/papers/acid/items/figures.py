@@ -22,7 +22,6 @@ from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.measures import consensus, exponent, lowest, time_to
 from unlocked.items.output import Canvas, Figure, drawn_from
-from unlocked.items.style import draw as draw
 from unlocked.items.style import draw_curves
 from unlocked.papers.acid.cluster import CLUSTER
 from unlocked.papers.acid.items.methods import (
@@ -379,11 +378,3 @@ def stragglers(numbers: pd.DataFrame, _: Context) -> Canvas:
     style.shared_legend(figure, 3)
     style.panel(axes, ["spread of gradient times", "one slow worker"])
     return figure
-
-
-# Names from the releases in which these figures had numbers of the paper.
-figure_1 = doubled_rate
-figure_3 = graphs
-figure_4 = complete_graph
-figure_5 = ring_curves
-figure_6 = larger_setting

@@ -25,7 +25,7 @@ from unlocked.items.measures import consensus, exponent
 from unlocked.items.output import drawn_from
 from unlocked.items.table import Format, Row, Table, mean_deviation, number, tabulate
 from unlocked.papers.acid import cluster
-from unlocked.papers.acid.items import methods, paper_tables
+from unlocked.papers.acid.items import methods
 from unlocked.papers.acid.items.comparisons import compared
 from unlocked.papers.acid.items.methods import (
     GRAPH_ROWS,
@@ -391,12 +391,3 @@ def released_code(context: Context) -> Table:
         f"test accuracy of the average of all workers; workers: mean over single workers. {OVER_SEEDS}.",
     )
     return tabulate(shown, "{row}", cells, corner="A²CiD², ring", notes=notes)
-
-
-# Names of earlier releases, in which four of these tables had numbers of the paper.
-table_1 = time_scales
-table_2 = graph_constants
-table_3 = training_time
-table_4 = paper_tables.table_4
-table_5 = paper_tables.table_5
-table_6 = larger_setting_statistics

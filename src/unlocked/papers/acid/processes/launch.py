@@ -24,7 +24,7 @@ from unlocked.errors import MachineError
 from unlocked.gossip.distributed import rendezvous
 from unlocked.gossip.distributed.rendezvous import START_SECONDS, Reception, farewell
 from unlocked.gossip.distributed.wire import GONE, Channel, shared_key
-from unlocked.launcher import Place
+from unlocked.launcher import ProcessRank
 from unlocked.papers.acid.processes.state import State
 from unlocked.papers.acid.processes.synchronous import Synchronous
 from unlocked.papers.acid.processes.worker import Worker
@@ -110,7 +110,7 @@ def lines(numbers: Iterable[int], run: ProcessRun, data: Dataset) -> Iterator[Li
         raise MachineError(f"ranks {', '.join(map(str, missing))} did not come within {START_SECONDS} s")
 
 
-def follow(where: Place, find: Find) -> None:
+def follow(where: ProcessRank, find: Find) -> None:
     """Take part in the coordinator's runs until there are no more. Called by every rank except rank 0."""
     ignore_stops()
     own = shared_key()
@@ -123,7 +123,7 @@ def follow(where: Place, find: Find) -> None:
 
 
 @contextlib.contextmanager
-def together(where: Place, runtime: ProcessRuntime) -> Iterator[None]:
+def together(where: ProcessRank, runtime: ProcessRuntime) -> Iterator[None]:
     """Accept connections of the other ranks while rank 0 trains its runs in this context, then dismiss them."""
     global _reception
     with inside("runtime"):

@@ -37,7 +37,7 @@ class ProcessTraining:
 
     def __init__(self, run: ProcessRun, data: Dataset) -> None:
         self.run, self.data = run, data
-        where = launcher.place()
+        where = launcher.set_rank_variables()
         if where is not None and where.size != run.workers:
             raise SettingError("workers", run.workers, f"{where.size} processes were started: one per worker is needed")
         with inside("runtime"):
