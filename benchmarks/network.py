@@ -31,7 +31,7 @@ from hosts import LOOKS, Data, Job
 
 from unlocked.gossip import topology
 from unlocked.items import style
-from unlocked.store.record import describe_process
+from unlocked.store.provenance import describe_process
 from unlocked.vision.data import load
 
 HERE = Path(__file__).parent

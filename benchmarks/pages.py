@@ -18,7 +18,7 @@ from typing import Any
 import pandas as pd
 import torch
 
-from unlocked.store.record import describe_process
+from unlocked.store.provenance import describe_process
 from unlocked.vision.data import Dataset, Split
 
 Rows = list[dict[str, Any]]

@@ -40,7 +40,7 @@ from unlocked.papers.acid import settings as acid
 from unlocked.papers.acid.items.tables import distributions
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.planning.config import RunFactory, load_scale
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.training import runner
 from unlocked.vision.data import Dataset
 
@@ -341,7 +341,7 @@ def agreement(graph: str, rate: float, seeds: int, results: Path) -> pages.Rows:
     cases = itertools.product(METHODS, ENGINES.values(), range(seeds))
     runs = [bases.run({**shared, **engine, "method": method, "seed": seed}) for method, engine, seed in cases]
     runner.train(runs, results)
-    frames = record.to_frames(record.load(record.folder_of(results, run)) for run in runs)
+    frames = record.to_frames(record.load(integrity.folder_of(results, run)) for run in runs)
     talks = 2 * frames.runs["counts.communications"] / frames.runs["counts.gradients"]
     means = frames.runs.assign(talks=talks, distance=settled(frames, "consensus_distance"))
     means = means.groupby(["method", "engine"])[["talks", "distance"]].mean()

@@ -31,7 +31,7 @@ class StopAfter:
 def train_here(run: Run, results: Path, data: Any, stop: Any = None) -> Record:
     """Train a run on data that is already loaded, and return its record."""
     runner.train_one(run, results, data, (), stop)
-    return record.load(record.folder_of(results, run))
+    return record.load(integrity.folder_of(results, run))
 
 
 def of_other_code(folder: Path) -> None:

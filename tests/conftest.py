@@ -25,7 +25,7 @@ from hypothesis import settings
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
-from unlocked.store import record
+from unlocked.store import integrity, record
 
 settings.register_profile("steady", deadline=None, derandomize=True, max_examples=40)
 settings.register_profile("many", settings.get_profile("steady"), max_examples=2000)  # for --hypothesis-profile=many
@@ -102,7 +102,7 @@ def trained(results: Path) -> Train:
 
     def go(run: Run) -> record.Record:
         runner.train([run], results)
-        return record.load(record.folder_of(results, run))
+        return record.load(integrity.folder_of(results, run))
 
     return go
 

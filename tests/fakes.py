@@ -23,7 +23,7 @@ from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
 from unlocked.report.build import context_of
 from unlocked.report.sources import Sources
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.tracking import logger
 
 SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4"]
@@ -33,7 +33,7 @@ BUILT = ("acid_figure_1", "acid_table_4", "forward_gradient_width", "forward_gra
 
 def fake_record(run: Run, results: Path, metrics: list[str]) -> None:
     """Write a record like one from a real training, with invented results."""
-    folder = record.folder_of(results, run)
+    folder = integrity.folder_of(results, run)
     rows = [(step, step / 10, step / 4, 1.0, name, -1, 0.5) for step in (1, 2) for name in metrics]
     summary = {
         "run_id": folder.name,

@@ -15,7 +15,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.settings import names
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.workflow import settings_docs
 
 FEW = ["--set", "seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=1"]
@@ -82,7 +82,7 @@ def test_a_records_config_reproduces_the_record(
     command = ["train", *[str(first.folder / "config.yaml")] * 2, "--results", str(tmp_path / "again")]
     assert cli.main(command) == 0
     assert capsys.readouterr().out.splitlines()[-1].startswith("1 of ")
-    second = record.load(record.folder_of(tmp_path / "again", first.run))
+    second = record.load(integrity.folder_of(tmp_path / "again", first.run))
     for key in ("metrics", "counts", "config_hash", "run_id"):
         assert first.summary[key] == second.summary[key]
     assert (first.history["value"].to_numpy() == second.history["value"].to_numpy()).all()

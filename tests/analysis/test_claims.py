@@ -28,7 +28,8 @@ from unlocked.items.frames import Frames
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
-from unlocked.planning.plan import UNITS, Claim, ClaimConfig, Part, Plan
+from unlocked.planning.plan import Claim, Plan
+from unlocked.planning.schema import UNITS, ClaimConfig, Part
 from unlocked.report.build import build, context_of
 from unlocked.settings import flatten
 from unlocked.store.record import HISTORY

@@ -19,7 +19,8 @@ from unlocked.items.frames import Frames
 from unlocked.papers.run import PaperScale, PilotSettings
 from unlocked.planning import config, lr_sweep
 from unlocked.planning.lr_sweep import Cell, Choice
-from unlocked.planning.plan import Need, Plan
+from unlocked.planning.plan import Plan
+from unlocked.planning.schema import Need
 from unlocked.settings import build
 
 REGIMES = {"conv": {"model.name": "conv", "optim.epochs": 2.0}, "mlp": {"model": {"name": "mlp"}}}

@@ -16,7 +16,8 @@ from unlocked.analysis.statistics import Evidence
 from unlocked.errors import SettingError
 from unlocked.items.cell import TableCell
 from unlocked.items.frames import Frames
-from unlocked.planning.plan import Part, Plan, Printed
+from unlocked.planning.plan import Plan
+from unlocked.planning.schema import Part, Printed
 from unlocked.report.sources import FIGURES, Sources
 
 CELLS = [

@@ -23,7 +23,7 @@ from unlocked.planning import config, resources
 from unlocked.planning.config import ScaleHead
 from unlocked.planning.plan import Plan
 from unlocked.settings import Settings, Spec, dotted, names, specs
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.training import runner
 
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
@@ -109,7 +109,7 @@ def test_what_is_allowed_is_trained(
     run = tiny_run(asked | {"optim.epochs": 0.1})
     runner.check_machine(run)
     runner.train_one(run, results, data_of(run), (), None)
-    made = record.load(record.folder_of(results, run))
+    made = record.load(integrity.folder_of(results, run))
     assert made.summary["status"] in ("completed", "diverged")
     assert made.summary["counts"]["gradients"] > 0
 

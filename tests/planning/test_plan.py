@@ -15,7 +15,8 @@ from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale
 from unlocked.planning import config
-from unlocked.planning.plan import CLAIMS, Need, Part, Plan
+from unlocked.planning.plan import CLAIMS, Plan
+from unlocked.planning.schema import Need, Part
 from unlocked.settings import build, flatten
 
 

@@ -15,7 +15,7 @@ from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
 from unlocked.report.sources import Sources, read_runs
-from unlocked.store import archive, record
+from unlocked.store import archive, integrity, record
 from unlocked.training import runner
 
 FEW = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=2"]
@@ -40,7 +40,7 @@ def test_a_row_per_finished_run(sources: Sources, path: Path) -> None:
     table = pd.read_csv(path)
     assert list(table["run"]) == list(sources.plan.runs)[:2]
     for row in table.itertuples():
-        one = record.load(record.folder_of(sources.results, sources.plan.runs[row.run]))
+        one = record.load(integrity.folder_of(sources.results, sources.plan.runs[row.run]))
         assert row.test_accuracy == pytest.approx(one.summary["metrics"]["test_accuracy"], rel=1e-12)
         assert row.gradients == one.summary["counts"]["gradients"]
         assert row.items == "acid_figure_1"

@@ -18,7 +18,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import html, runs_table
 from unlocked.report.sources import Sources, read_runs, show
 from unlocked.store import archive
-from unlocked.store.record import folder_of
+from unlocked.store.integrity import folder_of
 
 FIGURES = ROOT / "paper_figures"
 ONLY_SHIPPED = Path("paper_figures")  # in the folder of the tests, without the scales that a user has built

@@ -9,7 +9,7 @@ from test_record import history, summary
 from comparison import assert_same_record
 from unlocked._utils import paths
 from unlocked.errors import DataError
-from unlocked.store import archive, record
+from unlocked.store import archive, integrity, record
 
 
 @pytest.fixture
@@ -17,8 +17,8 @@ def packed(tiny_run, results):
     """Two runs keyed by id, their records, and the file into which the records are packed."""
     runs = [tiny_run(seed=seed) for seed in (0, 1)]
     for run in runs:
-        record.write(record.folder_of(results, run), run, history(), summary(run))
-    records = [record.load(record.folder_of(results, run)) for run in runs]
+        record.write(integrity.folder_of(results, run), run, history(), summary(run))
+    records = [record.load(integrity.folder_of(results, run)) for run in runs]
     return {run.id: run for run in runs}, records, archive.pack(records, results / "runs.zip")
 
 
@@ -26,11 +26,11 @@ def test_records_are_the_same_on_a_new_disk(packed, tmp_path):
     runs, records, path = packed
     assert archive.restore_records(path, tmp_path, runs) == [*runs]
     for one in records:
-        again = record.load(record.folder_of(tmp_path, runs[one.folder.name]))
+        again = record.load(integrity.folder_of(tmp_path, runs[one.folder.name]))
         assert_same_record(again, one)
         assert again.run == one.run
         assert again.summary["provenance"] == one.summary["provenance"]
-        assert record.matches_run(again.folder, again.run)
+        assert integrity.matches_run(again.folder, again.run)
 
 
 def test_only_what_is_wanted_and_missing_is_made(packed, tmp_path):
@@ -53,7 +53,7 @@ def test_the_folder_and_account_of_the_author_are_not_passed_on(packed, tmp_path
     own = replace(passed_on, data_root="/scratch/images", wandb_entity="lab", wandb_project="draft")
     path = archive.pack([replace(one, run=replace(one.run, runtime=own))], tmp_path / "own.zip")
     archive.restore_records(path, tmp_path, runs)
-    assert record.load(record.folder_of(tmp_path, one.run)).run.runtime == passed_on
+    assert record.load(integrity.folder_of(tmp_path, one.run)).run.runtime == passed_on
 
 
 @pytest.mark.parametrize("name", ["reduced/runs.zip", "photographs/runs.zip", "retrained/reduced.zip"])

@@ -39,9 +39,9 @@ def test_records_open(folder: Path) -> None:
     } or one.diverged
     assert one.config.paper == one.run.paper
     assert one.run_id == one.run.id
-    home = record.folder_of(folder.parents[2], one.run)
+    home = integrity.folder_of(folder.parents[2], one.run)
     assert record.load(home).summary == one.summary
-    assert record.matches_run(home, one.run)
+    assert integrity.matches_run(home, one.run)
 
 
 def test_nothing_is_trained_again(tmp_path: Path) -> None:
@@ -101,7 +101,7 @@ def test_a_checkpoint_goes_on(
         settings = {"study": "quadratic", "workers": 4, "quadratic.dimension": 5, "quadratic.horizon": 25}
         run = config.run_from({"paper": "acid", **settings, "evaluation.points": 4, "runtime.wandb": "disabled"})
         assert runner.train([run], results) == [run.id]
-        assert record.load(record.folder_of(results, run)).summary["provenance"]["resumed"] == resumed
+        assert record.load(integrity.folder_of(results, run)).summary["provenance"]["resumed"] == resumed
         assert words in capfd.readouterr().err
 
 
@@ -110,7 +110,7 @@ def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
     folder = shutil.copytree(FOLDERS[-1], tmp_path / FOLDERS[-1].name)
     run, summary = record.load(folder).run, integrity.read_summary(folder)
     (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.FORMAT + 1}))
-    for use in (lambda: record.load(folder), lambda: record.matches_run(folder, run)):
+    for use in (lambda: record.load(folder), lambda: integrity.matches_run(folder, run)):
         with pytest.raises(DataError, match=r"has format 3, and this version reads 1 to 2: update unlocked$"):
             use()
 

@@ -21,7 +21,7 @@ from comparison import of_other_code
 from unlocked import record as public
 from unlocked.errors import DataError
 from unlocked.papers.run import Run
-from unlocked.store import integrity, record
+from unlocked.store import integrity, provenance, record
 
 MakeRun = Callable[..., Run]
 
@@ -55,7 +55,7 @@ def summary(run: Run, **changes: Any) -> dict[str, Any]:
 
 def write(run: Run, results: Path, **changes: Any) -> Path:
     """Write a record of `run` and return its folder."""
-    folder = record.folder_of(results, run)
+    folder = integrity.folder_of(results, run)
     record.write(folder, run, history(), summary(run, **changes))
     return folder
 
@@ -107,7 +107,7 @@ def test_a_kill_while_a_record_is_replaced(written: Path, run: Run, old: str) ->
         shutil.rmtree(written)
     if old == "half removed":
         (written / "summary.json").unlink()
-        assert not record.matches_run(written, run)
+        assert not integrity.matches_run(written, run)
     record.finish_replacing(written)
     assert [p.name for p in written.parent.iterdir()] == [written.name]
     assert sorted(p.name for p in written.iterdir()) == ["config.yaml", "history.parquet", "summary.json"]
@@ -120,7 +120,7 @@ def test_a_job_that_is_killed_when_its_record_is_there(run: Run, results: Path, 
     Snakemake then removes the summary or restores an older one; the summary is recovered from a copy. A record whose
     other files were altered stays invalid.
     """
-    folder = record.folder_of(results, run)
+    folder = integrity.folder_of(results, run)
     (folder.parent / "locks").mkdir(parents=True)
     older = write(run, results, peak_memory_mb=7.0) / "summary.json"
     older = older.read_text()
@@ -132,7 +132,7 @@ def test_a_job_that_is_killed_when_its_record_is_there(run: Run, results: Path, 
         with (folder / "history.parquet").open("ab") as file:
             file.write(content)
         record.finish_replacing(folder)
-        assert record.matches_run(folder, run) == whole
+        assert integrity.matches_run(folder, run) == whole
 
 
 @pytest.mark.parametrize(
@@ -193,12 +193,12 @@ def test_a_damaged_record_is_one_line(written: Path, run: Run, how: str) -> None
     assert "\n" not in str(caught.value)
     assert str(written) in str(caught.value)
     if "summary" in how or how == "gone":
-        assert not record.matches_run(written, run)
+        assert not integrity.matches_run(written, run)
 
 
 def test_a_record_from_before_there_were_digests_is_read(written: Path, run: Run) -> None:
     edit_summary(written, "files", "digest")
-    assert record.matches_run(written, run)
+    assert integrity.matches_run(written, run)
     assert record.load(written).run == run
 
 
@@ -207,7 +207,7 @@ def test_a_damaged_record_takes_no_other_ones_place(written: Path, run: Run) -> 
     shutil.copytree(written, record.partial_folder(written))
     (record.partial_folder(written) / "history.parquet").write_bytes(b"")
     record.finish_replacing(written)
-    assert record.matches_run(written, run)
+    assert integrity.matches_run(written, run)
     assert record.partial_folder(written).exists()
 
 
@@ -216,7 +216,7 @@ def test_a_record_is_on_disk_before_it_is_one(run: Run, results: Path, monkeypat
 
     First the files are flushed to disk, then the summary's final name; only then is the checkpoint removed.
     """
-    folder, order = record.folder_of(results, run), []
+    folder, order = integrity.folder_of(results, run), []
     record.partial_folder(folder).mkdir(parents=True)
     checkpoint = record.partial_folder(folder) / "checkpoint-0.pt"
     checkpoint.write_text("")
@@ -244,7 +244,7 @@ def test_files_and_names_are_flushed(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 def test_an_unfinished_record_says_so(results: Path, run: Run) -> None:
-    folder = record.folder_of(results, run)
+    folder = integrity.folder_of(results, run)
     with pytest.raises(DataError, match="does not exist"):
         record.load(folder)
     record.partial_folder(folder).mkdir(parents=True)
@@ -272,7 +272,7 @@ def test_frames(tiny_run: MakeRun, results: Path) -> None:
     assert record.to_frames([]).history.empty
     runs = [tiny_run(seed=1), tiny_run(method="allreduce")]
     write(runs[1], results, status="diverged")
-    made = record.to_frames([record.load(write(runs[0], results)), record.load(record.folder_of(results, runs[1]))])
+    made = record.to_frames([record.load(write(runs[0], results)), record.load(integrity.folder_of(results, runs[1]))])
     assert made.runs.index.tolist() == [run.id for run in runs]
     assert made.runs["method"].tolist() == ["acid", "allreduce"]
     assert made.runs["diverged"].tolist() == [False, True]
@@ -298,28 +298,28 @@ def test_current(tiny_run: MakeRun, run: Run, results: Path, status: str, holds:
     A record made by other code is valid only with `reuse=same_config`, a record with other settings never.
     """
     folder = write(run, results, status=status)
-    assert record.matches_run(folder, run) is holds
-    assert not record.matches_run(folder, tiny_run(seed=1))
+    assert integrity.matches_run(folder, run) is holds
+    assert not integrity.matches_run(folder, tiny_run(seed=1))
     of_other_code(folder)
-    assert not record.matches_run(folder, run)
-    assert record.matches_run(folder, tiny_run({"runtime.reuse": "same_config"})) is holds
+    assert not integrity.matches_run(folder, run)
+    assert integrity.matches_run(folder, tiny_run({"runtime.reuse": "same_config"})) is holds
 
 
 def test_provenance(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Provenance has the commit of the code and whether files were changed since; the commit is None outside git."""
     git = ["git", "-c", "user.name=a", "-c", "user.email=a@b.c", "-C", str(tmp_path)]
     monkeypatch.setattr(record.source_index, "__file__", str(tmp_path / "src" / "unlocked" / "source.py"))
-    made = record.describe_process.__wrapped__()
+    made = provenance.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (None, False)
     (tmp_path / "file").write_text("1")
     for words in (["init", "-q"], ["add", "file"], ["commit", "-q", "-m", "first"]):
         subprocess.run([*git, *words], check=True)
     head = subprocess.run([*git, "rev-parse", "HEAD"], check=True, capture_output=True, text=True).stdout.strip()
-    made = record.describe_process.__wrapped__()
+    made = provenance.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (head, False)
     (tmp_path / "file").write_text("2")
-    made = record.describe_process.__wrapped__()
+    made = provenance.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (head, True)
     assert made["versions"]["torch"] == torch.__version__.partition("+")[0]
     assert made["hardware"]["cores"] == os.cpu_count()
-    assert made["hardware"]["processor"] == record.processor_name() != ""
+    assert made["hardware"]["processor"] == provenance.processor_name() != ""

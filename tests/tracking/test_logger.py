@@ -23,7 +23,7 @@ from fakes import WandbServer, wandb_here, wandb_server
 from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.store.record import Record
 from unlocked.tracking import logger
 from unlocked.training import recorder
@@ -54,7 +54,7 @@ def tracked(tiny_run: MakeRun, data_of: Callable, tmp_path_factory: pytest.TempP
 
     run, results = tiny_run({"runtime.wandb": "offline"}), tmp_path_factory.mktemp("tracked")
     runner.train_one(run, results, data_of(run), ["acid_table_4"], None)
-    return record.load(record.folder_of(results, run))
+    return record.load(integrity.folder_of(results, run))
 
 
 def test_wandb_has_every_value(tracked: Record) -> None:
@@ -119,7 +119,7 @@ def test_log_and_finish(tiny_run: MakeRun, tmp_path: Path) -> None:
     """Scalars and sequences become rows; the summary has the last value of each scalar, or None if it is not finite."""
     data: Any = SimpleNamespace(name="digits", source="here", checksum="0", copies="")
     run = tiny_run(seed=3)
-    made = recorder.Recorder(record.folder_of(tmp_path, run), run)
+    made = recorder.Recorder(integrity.folder_of(tmp_path, run), run)
     made.log(Measurement({"loss": 2, "accuracy": [0.1, 0.2]}, 0, 0.0, 0.0))
     made.log(Measurement({"loss": float("nan"), "norm": 1.5}, 10, 0.5, 3.0))
     made.finish("diverged", {"gradients": 10}, data, "because")
@@ -281,7 +281,7 @@ def test_an_upload_that_takes_too_long(
     monkeypatch.setattr(
         logger,
         "finish_run",
-        lambda *given: there.append(record.load(record.folder_of(results, run))) or finished(*given),
+        lambda *given: there.append(record.load(integrity.folder_of(results, run))) or finished(*given),
     )
     monkeypatch.setattr(server, "stream", lambda *_: time.sleep(4))
     train_here(run, results, data_of(run))
@@ -307,7 +307,7 @@ def test_online_without_a_key_on_a_terminal(tiny_run: MakeRun, config_file: Call
     said = os.read(ours, 2**16).decode()
     assert len([line for line in said.splitlines() if "W&B" in line]) == 1, said
     assert "there is no key for W&B" in said
-    assert list(record.folder_of(tmp_path, run).glob("wandb/offline-run-*/*.wandb"))
+    assert list(integrity.folder_of(tmp_path, run).glob("wandb/offline-run-*/*.wandb"))
 
 
 @pytest.mark.parametrize("calls", [0, 3], ids=["at the start", "in the middle"])

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from unlocked.papers.run import Run
-from unlocked.store import record
+from unlocked.store import integrity
 from unlocked.training import runner
 
 WANDB = "5ec7e7" * 6 + "abcd"
@@ -54,7 +54,7 @@ def test_no_file_has_a_secret(
     assert runner.train([run], results) == [run.id]
     (tmp_path / "printed").write_text("".join(capfd.readouterr()))
     files = [path for path in tmp_path.rglob("*") if path.is_file()]
-    assert list(record.folder_of(results, run).glob("wandb/offline-run-*/*.wandb"))
+    assert list(integrity.folder_of(results, run).glob("wandb/offline-run-*/*.wandb"))
     assert (tmp_path / "printed").stat().st_size > 0
     keys = [bytes(current_process().authkey), *(one for one in drawn if len(one) >= 16)]
     for secret in (WANDB.encode(), GIVEN.encode(), *keys):

@@ -26,10 +26,11 @@ from fakes import SMALL, fake_sources, wandb_here
 from unlocked import cli
 from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
-from unlocked.planning.plan import PANELS, Item, Plan
+from unlocked.planning.plan import Item, Plan
+from unlocked.planning.schema import PANELS
 from unlocked.report.sources import Sources, show
 from unlocked.store import archive
-from unlocked.store.record import folder_of
+from unlocked.store.integrity import folder_of
 from unlocked.tracking import logger, reports, summary_run, sync
 
 library = pytest.importorskip("wandb_workspaces.reports.v2", reason="wandb-workspaces is not installed")

@@ -16,9 +16,9 @@ from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.seeding import generator
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.store.record import Record
-from unlocked.training import loop
+from unlocked.training import checkpoint, loop
 from unlocked.training.recorder import Recorder
 
 
@@ -68,7 +68,7 @@ def walk(tiny_run: Callable[..., Run], results: Path) -> Callable[..., Record]:
 
     def go(training: Any, stop: Any = None, place: str = "", code: str = "c", **runtime: Any) -> Record:
         run = tiny_run({f"runtime.{key}": value for key, value in runtime.items()})
-        recorder = Recorder(record.folder_of(results / place, run), run, stop=stop)
+        recorder = Recorder(integrity.folder_of(results / place, run), run, stop=stop)
         recorder.code = code
         loop.run_loop(training, recorder, None)
         return record.load(recorder.folder)
@@ -97,7 +97,7 @@ def test_a_stopped_run_ends_bit_identical(walk: Callable[..., Record], results: 
     state = torch.load(path, weights_only=True)
     assert state["training"]["done"] == 40 * state["span"] + state["done"]
     assert record.load_all(results).empty
-    loop.save_checkpoint(state | {"seconds": 100.0}, path.parent)
+    checkpoint.save_checkpoint(state | {"seconds": 100.0}, path.parent)
     continued = walk(Walk(), place="stopped")
     assert continued.summary["provenance"]["resumed"] == 1
     assert continued.history["wall_time"].iloc[-1] > 100
@@ -148,11 +148,11 @@ def test_a_checkpoint_that_does_not_fit_is_set_aside(
     if changes.get("identity", True) is None:
         path = path.rename(path.with_name("foreign"))
         torch.save([1, 2], path)
-        path = path.rename(path.with_name(loop.checkpoint_name(path)))
+        path = path.rename(path.with_name(checkpoint.checkpoint_name(path)))
     else:
-        loop.save_checkpoint(torch.load(path, weights_only=True) | changes, path.parent)
+        checkpoint.save_checkpoint(torch.load(path, weights_only=True) | changes, path.parent)
     (path,) = results.rglob("checkpoint-*.pt")
-    with pytest.raises(loop.UnusableCheckpoint):
+    with pytest.raises(checkpoint.UnusableCheckpoint):
         walk(Walk(), place="stopped")
     anew = walk(Walk(), place="stopped")
     assert anew.summary["provenance"]["resumed"] == 0
@@ -176,8 +176,8 @@ def test_a_checkpoint_runs_no_code(walk: Callable[..., Record], results: Path, t
     with pytest.raises(Interrupted):
         walk(Walk(), StopAfter(4), "stopped")
     (path,) = results.rglob("checkpoint-*.pt")
-    loop.save_checkpoint({"identity": Malicious(tmp_path / "owned")}, path.parent)
-    with pytest.raises(loop.UnusableCheckpoint):
+    checkpoint.save_checkpoint({"identity": Malicious(tmp_path / "owned")}, path.parent)
+    with pytest.raises(checkpoint.UnusableCheckpoint):
         walk(Walk(), place="stopped")
     assert not (tmp_path / "owned").exists()
 
@@ -215,7 +215,7 @@ def test_a_failure_of_the_machine_costs_no_checkpoint(
 
 
 def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    loop.save_checkpoint({"step": 1}, tmp_path)
+    checkpoint.save_checkpoint({"step": 1}, tmp_path)
     (older,) = tmp_path.iterdir()
     flushed = []
 
@@ -225,11 +225,11 @@ def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monke
 
     with monkeypatch.context() as patch:
         patch.setattr(loop.integrity, "flush", flush)
-        loop.save_checkpoint({"step": 2}, tmp_path)
+        checkpoint.save_checkpoint({"step": 2}, tmp_path)
     assert flushed == ["checkpoint.new", tmp_path.name]
     (newer,) = tmp_path.iterdir()
     assert torch.load(newer, weights_only=True) == {"step": 2}
-    loop.save_checkpoint({"step": 2}, tmp_path)
+    checkpoint.save_checkpoint({"step": 2}, tmp_path)
     assert list(tmp_path.iterdir()) == [newer]
 
 
@@ -253,8 +253,8 @@ def test_a_checkpoint_of_other_images_is_not_continued(
     """A checkpoint stores the checksum of its data set, and is not used with other data."""
     with pytest.raises(Interrupted):
         walk(Walk(), StopAfter(4), "stopped")
-    told = loop.Checkpoint
-    monkeypatch.setattr(loop, "Checkpoint", lambda training, recorder, _: told(training, recorder, "others"))
+    told = checkpoint.Checkpoint
+    monkeypatch.setattr(checkpoint, "Checkpoint", lambda training, recorder, _: told(training, recorder, "others"))
     assert walk(Walk(), place="stopped").summary["provenance"]["resumed"] == 0
 
 

@@ -16,7 +16,7 @@ import pytest
 from comparison import assert_same_record, of_other_code
 from unlocked.errors import DataError, SettingError
 from unlocked.papers.run import Run
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.store.record import Record
 from unlocked.training import runner
 
@@ -31,7 +31,7 @@ def test_a_record_is_not_trained_again(tiny_run: MakeRun, results: Path) -> None
     run = tiny_run()
     assert runner.train([run], results) == [run.id]
     assert runner.train([run, run, tiny_run({"runtime.execution": "loop"})], results) == []
-    of_other_code(record.folder_of(results, run))
+    of_other_code(integrity.folder_of(results, run))
     assert runner.train([tiny_run({"runtime.reuse": "same_config"})], results) == []
     assert runner.train([run], results) == [run.id]
 
@@ -74,7 +74,7 @@ def test_an_altered_record_is_set_aside_and_trained_again(
     with pytest.raises(DataError, match="damaged"):
         record.load(before.folder)
     assert record.load_all(results).empty
-    assert not record.matches_run(before.folder, run)
+    assert not integrity.matches_run(before.folder, run)
     assert_same_record(trained(run), before)
     aside = before.folder.with_name(f"damaged-{run.id}")
     assert {path.name: path.read_bytes() for path in aside.iterdir() if path.is_file()} == kept
@@ -150,7 +150,7 @@ def test_an_ended_training_is_continued(
     SIGTERM and SIGINT end `train` with one line and the exit code that shells expect, 128 + the signal's number.
     """
     run = tiny_run({"optim.epochs": 8, "evaluation.points": 20, "runtime.checkpoint_minutes": 0})
-    folder = record.folder_of(results, run)
+    folder = integrity.folder_of(results, run)
     process = start_command("train", config_file(run), "--results", results)
     assert [process.stdout.readline() for _ in range(4)][-1], process.stderr.read()
     process.send_signal(number)
@@ -165,7 +165,7 @@ def test_an_ended_training_is_continued(
         assert runner.train([run], place) == [run.id]
     continued = record.load(folder)
     assert continued.summary["provenance"]["resumed"] == 1
-    assert_same_record(continued, record.load(record.folder_of(tmp_path / "whole", run)))
+    assert_same_record(continued, record.load(integrity.folder_of(tmp_path / "whole", run)))
     assert [p.name for p in folder.parent.iterdir() if p.name != "locks"] == [folder.name]
 
 

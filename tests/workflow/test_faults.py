@@ -23,7 +23,7 @@ from flow import LITTLE, environment, finish, workflow
 from unlocked import cli
 from unlocked.errors import StorageError, storage_error
 from unlocked.papers.run import Run
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.tracking import logger
 from unlocked.training import runner
 from unlocked.workflow.rules import Setup
@@ -91,7 +91,7 @@ def test_a_second_process_waits_and_trains_nothing(
     assert len(lines_of(said, long_run.id, f"process {first.pid}", "waiting")) == 1
     assert not errors
     assert first.wait(timeout=60) == 0
-    assert record.load(record.folder_of(results, long_run)).summary["provenance"]["resumed"] == 0
+    assert record.load(integrity.folder_of(results, long_run)).summary["provenance"]["resumed"] == 0
 
 
 @pytest.mark.long
@@ -104,7 +104,7 @@ def test_a_waiting_process_takes_over_from_a_dead_one(
     first.kill()
     output, _ = second.communicate(timeout=120)
     assert "1 of 1 runs trained" in output
-    summary = record.load(record.folder_of(results, long_run)).summary
+    summary = record.load(integrity.folder_of(results, long_run)).summary
     assert (summary["status"], summary["provenance"]["resumed"]) == ("completed", 1)
 
 
@@ -167,7 +167,7 @@ def test_a_full_disk_is_one_line_and_loses_nothing(
     """
     there, results = [tiny_run(seed=seed) for seed in (0, 1)], small_disk / "results"
     runner.train(there[:1], results)
-    earlier = {path: path.read_bytes() for path in record.folder_of(results, there[0]).iterdir() if path.is_file()}
+    earlier = {path: path.read_bytes() for path in integrity.folder_of(results, there[0]).iterdir() if path.is_file()}
     filler = fill(small_disk)
     capsys.readouterr()
     assert cli.main(["train", str(config_file(there[1])), "--results", str(results)]) == 2
@@ -191,7 +191,7 @@ def test_a_workflow_on_a_full_disk_is_one_line_and_loses_nothing(
     little = LITTLE.replace("epochs=60", "epochs=3")
     settings, there = (f"results={small_disk / 'results'}",), tiny_run()
     runner.train([there], small_disk / "results")
-    folder = record.folder_of(small_disk / "results", there)
+    folder = integrity.folder_of(small_disk / "results", there)
     earlier = {path: path.read_bytes() for path in folder.iterdir() if path.is_file()}
     assert earlier
     filler = fill(small_disk)
@@ -300,7 +300,7 @@ def test_a_tracker_that_cannot_be_reached_costs_one_line(
     assert done.returncode == 0, done.stderr
     assert len(lines_of(done.stderr, "cannot be reached", "wandb sync")) == 1, done.stderr
     for run in runs:
-        one = record.load(record.folder_of(results, run))
+        one = record.load(integrity.folder_of(results, run))
         assert one.summary["status"] == "completed"
         assert list(one.folder.glob("wandb/offline-run-*"))
 
@@ -345,7 +345,7 @@ def test_a_training_into_a_folder_that_cannot_be_is_one_line(
 
 def test_a_folder_in_the_place_of_a_checkpoint_is_named(long_run: Run, results: Path) -> None:
     """The error names the folder and does not report a full disk."""
-    folder = record.partial_folder(record.folder_of(results, long_run)) / "checkpoint.new"
+    folder = record.partial_folder(integrity.folder_of(results, long_run)) / "checkpoint.new"
     folder.mkdir(parents=True)
     with pytest.raises(StorageError, match=f"{folder}: Is a directory"):
         runner.train([long_run], results)

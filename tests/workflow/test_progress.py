@@ -12,8 +12,9 @@ from test_calls import workflow
 from unlocked._utils.units import human_time
 from unlocked.planning.plan import Plan
 from unlocked.workflow import fork_server, progress, terminal
-from unlocked.workflow.progress import Brief, Progress, Speed, what_to_open
+from unlocked.workflow.progress import Progress, Speed, what_to_open
 from unlocked.workflow.scheduling import AGAIN, Call
+from unlocked.workflow.terminal import Brief
 
 
 @pytest.fixture(scope="module")

@@ -8,6 +8,7 @@ import pandas as pd
 
 from unlocked.analysis import claims as today
 from unlocked.analysis.claims import COLUMNS, bounds, conditions, threshold
+from unlocked.analysis.claims import combine_verdicts as combined
 from unlocked.planning.plan import Claim
 from unlocked.store import record
 

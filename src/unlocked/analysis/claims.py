@@ -26,7 +26,8 @@ from unlocked.errors import DataError, SettingError
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, PUBLISHED, Table
 from unlocked.planning import migrations
-from unlocked.planning.plan import Claim, Part
+from unlocked.planning.plan import Claim
+from unlocked.planning.schema import Part
 from unlocked.settings import flatten
 
 INCONCLUSIVE, NOT_RUN = "inconclusive", "not run"

@@ -19,7 +19,8 @@ from unlocked.analysis.inference import POWER, Effect
 from unlocked.analysis.statistics import Evidence
 from unlocked.items.frames import Frames
 from unlocked.planning.config import ScaleHead
-from unlocked.planning.plan import Claim, Part
+from unlocked.planning.plan import Claim
+from unlocked.planning.schema import Part
 
 HEADER = ("claim", "part", "seeds", "effect", "deviation", "seeds: effect", "seeds: no difference", "detectable")
 

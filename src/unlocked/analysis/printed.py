@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from unlocked.analysis import statistics
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
-from unlocked.planning.plan import Part
+from unlocked.planning.schema import Part
 from unlocked.vision.data import DATASETS
 
 SUPPORTED, NOT_SUPPORTED = "supported", "not supported"

@@ -12,6 +12,7 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator
 
 from unlocked.analysis import claims
+from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
 from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.output import Canvas, drawn_from
@@ -26,8 +27,8 @@ AXIS = {
     "rank correlation": "rank correlation",
 }  # axis labels by unit, in the order of the panels
 LOOKS = {  # colour and marker of each verdict; either is enough to tell them apart
-    claims.SUPPORTED: (style.GREEN, "o"),
-    claims.NOT_SUPPORTED: (style.RED, "X"),
+    SUPPORTED: (style.GREEN, "o"),
+    NOT_SUPPORTED: (style.RED, "X"),
     claims.NO_DIFFERENCE: (style.BLUE, "P"),
     claims.INCONCLUSIVE: (style.ORANGE, "D"),
     claims.PIPELINE_CHECK: (style.SKY, "v"),

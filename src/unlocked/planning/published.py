@@ -5,7 +5,7 @@ the value and its deviation as printed, and the number of runs. Cells find our r
 
 In `configs/published/<paper>.csv`, users can add values to any table, by the labels of its rows and columns. Its
 columns are the item's id, the row and the column as printed, the value and its deviation, the source (paper, table,
-page), and `check_value`: `no`, `yes`, or the date on which the value was compared with its source. A value without a source
+page), and `checked`: `no`, `yes`, or the date on which the value was compared with its source. A value without a source
 is refused, and an unchecked one is not shown. Both files can be saved by any spreadsheet program.
 """
 
@@ -89,7 +89,7 @@ def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
 
 
 def check_value(line: Value, items: Iterable[str]) -> Value:
-    """Return a row with its `check_value` entry in lower case, or raise `ValueError` if the row is invalid."""
+    """Return a row with its `checked` entry in lower case, or raise `ValueError` if the row is invalid."""
     if not line["source"]:
         raise ValueError(f"the value {line['value']} has no source")
     choose("item", line["item"], items)

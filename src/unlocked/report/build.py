@@ -16,12 +16,12 @@ from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
-from unlocked.store import record
+from unlocked.store import integrity, record
 
 
 def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:
     """Load the records of the runs with these ids. Runs without a readable record are left out."""
-    return list(record.load_readable(record.folder_of(results, plan.runs[name]) for name in names))
+    return list(record.load_readable(integrity.folder_of(results, plan.runs[name]) for name in names))
 
 
 def context_of(item: Item, plan: Plan, results: Path) -> Context:
@@ -32,7 +32,7 @@ def context_of(item: Item, plan: Plan, results: Path) -> Context:
     if item.paper == CLAIMS:
         records = load_existing_records(item.runs, plan, results)
     else:
-        records = [record.load(record.folder_of(results, plan.runs[name])) for name in item.runs]
+        records = [record.load(integrity.folder_of(results, plan.runs[name])) for name in item.runs]
     return context(item, plan, record.to_frames(records))
 
 

@@ -17,10 +17,10 @@ from pathlib import Path
 import pandas as pd
 import scipy.stats
 
+from unlocked._utils.atomic import atomically
 from unlocked._utils.units import plural
 from unlocked.analysis.inference import FEWEST, summarise
 from unlocked.errors import DataError
-from unlocked.items.output import atomically
 from unlocked.papers.run import Run
 from unlocked.planning import migrations
 from unlocked.planning.plan import Plan

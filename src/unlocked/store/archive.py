@@ -18,11 +18,11 @@ from typing import Any
 import pandas as pd
 from pyarrow import parquet
 
+from unlocked._utils.atomic import atomically
 from unlocked.errors import DataError, named
-from unlocked.items.output import atomically
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.store.integrity import unseal_summary
 from unlocked.store.record import HISTORY, Record
 
@@ -96,12 +96,14 @@ def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterat
     """
     for line, history in read(path, wanted) if wanted and path.is_file() else ():
         run = wanted[line["summary"]["run_id"]]
-        yield Record(record.folder_of(results, run), run, history, line["summary"])
+        yield Record(integrity.folder_of(results, run), run, history, line["summary"])
 
 
 def restore_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
     """Restore the records of the `wanted` runs that are in the file but not in `results`. Returns their ids."""
-    missing = {name: folder for name, run in wanted.items() if not (folder := record.folder_of(results, run)).exists()}
+    missing = {
+        name: folder for name, run in wanted.items() if not (folder := integrity.folder_of(results, run)).exists()
+    }
     if not missing or not path.is_file():
         return []
     made = []

@@ -79,7 +79,7 @@ def read_summary(folder: Path) -> dict[str, Any]:
 
 
 def hash_summary(summary: dict[str, Any]) -> str:
-    """Return the SHA-256 of a summary without its `hash_file` entry, in hex."""
+    """Return the SHA-256 of a summary without its `digest` entry, in hex."""
     rest = {key: value for key, value in summary.items() if key != "digest"}
     return hashlib.sha256(json.dumps(rest, sort_keys=True).encode()).hexdigest()
 

@@ -7,17 +7,13 @@ complete.
 
 from __future__ import annotations
 
-import functools
 import json
 import math
-import os
-import platform
 import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -27,10 +23,8 @@ import pandas as pd
 import yaml
 from omegaconf import DictConfig, OmegaConf
 
-from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked.errors import DataError
-from unlocked.fingerprint import source_index
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
 from unlocked.planning import config, migrations
@@ -256,55 +250,3 @@ def set_damaged_aside(folder: Path) -> None:
     """Rename a damaged record, so that a new one can take its place. The caller must hold the run's lock."""
     if folder.exists() and (wrong := integrity.find_damage(folder)) is not None:
         integrity.set_aside(folder, wrong)
-
-
-@functools.cache
-def describe_process() -> dict[str, Any]:
-    """Return commit, versions and hardware of this process. Cached, because they do not change while it runs."""
-    commit, _, dirty = git_describe().partition("-")
-    versions = {name: metadata.version(name) for name in ("torch", "torchvision", "numpy", "wandb")}
-    return {
-        "commit": commit or None,
-        "dirty": bool(dirty),
-        "versions": {"python": platform.python_version(), **versions},
-        "hardware": {
-            "processor": processor_name(),
-            "generation": processor_generation(),
-            "cores": os.cpu_count(),
-            "platform": platform.platform(terse=True),
-        },
-    }
-
-
-def git_describe() -> str:
-    """Return the commit of the code, with `-dirty` if files were changed since; empty outside a repository."""
-    if paths.SOURCE is None:
-        return paths.installed_commit() or ""
-    return (source_index.git("describe", "--always", "--abbrev=40", "--exclude=*", "--dirty") or b"").decode().strip()
-
-
-def processor_name() -> str:
-    return read_cpuinfo().get("model name") or platform.processor() or platform.machine()
-
-
-def processor_generation() -> str:
-    """Return the processor's generation and the instruction set that torch uses, e.g. `family 23 model 49 AVX2`.
-
-    The processor's name is not enough: clouds use one name for processors that round differently.
-    """
-    import torch
-
-    said = read_cpuinfo()
-    numbers = [
-        f"{label} {said[name]}" for label, name in (("family", "cpu family"), ("model", "model")) if name in said
-    ]
-    return " ".join([*numbers, torch.backends.cpu.get_cpu_capability()])
-
-
-@functools.cache
-def read_cpuinfo() -> dict[str, str]:
-    """Return what Linux reports about the first processor; empty on other systems."""
-    with suppress(OSError):
-        lines = Path("/proc/cpuinfo").read_text().splitlines()
-        return {key.strip(): value.strip() for key, _, value in (line.partition(":") for line in reversed(lines))}
-    return {}

@@ -31,7 +31,8 @@ from unlocked._utils.console import say
 from unlocked.errors import choose, one_line
 from unlocked.papers.run import Run, Runtime
 from unlocked.store.integrity import unseal_summary
-from unlocked.store.record import Record, describe_process, partial_folder
+from unlocked.store.provenance import describe_process
+from unlocked.store.record import Record, partial_folder
 
 THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B
 SECONDS_TO_UPLOAD = 120  # time limit at the end of a run; the rest stays on disk and can be uploaded later

@@ -20,6 +20,7 @@ import pandas as pd
 from unlocked._utils.console import say
 from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis import claims
+from unlocked.analysis.printed import SUPPORTED
 from unlocked.errors import DataError, SettingError
 from unlocked.items.output import write_text
 from unlocked.items.table import Table
@@ -169,7 +170,7 @@ def finding(judged: pd.DataFrame) -> str:
     ]
     theirs = judged[judged["kind"] == "published"].drop_duplicates("id")["claim_verdict"]
     table = Table.of_texts(pd.DataFrame(rows, columns=["claim", "measured [95 % interval]", "verdict"]))
-    count = f"{(theirs == claims.SUPPORTED).sum()} of the paper's {len(theirs)} claims"
+    count = f"{(theirs == SUPPORTED).sum()} of the paper's {len(theirs)} claims"
     return f"**{count} are supported.**\n\n{table.markdown()}"
 
 

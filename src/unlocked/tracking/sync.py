@@ -32,7 +32,7 @@ SUMMARY = "summary"  # how the ids of summary runs begin
 
 
 class Deleted(DataError):
-    """W&B refuses the offline runs in `list_run_folders`, because runs with their ids were deleted."""
+    """W&B refuses the offline runs in `folders`, because runs with their ids were deleted."""
 
     def __init__(self, folders: list[Path]) -> None:
         super().__init__(

@@ -21,7 +21,7 @@ import torch
 
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
-from unlocked.store import record
+from unlocked.store import provenance, record
 from unlocked.tracking.logger import Mirror
 
 if TYPE_CHECKING:
@@ -95,7 +95,7 @@ class Recorder:
             "durations": {"wall_seconds": round(self.seconds, 3)},
             "peak_memory_mb": peak_memory_mb(self.run.device),
             "provenance": {
-                **record.describe_process(),
+                **provenance.describe_process(),
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,

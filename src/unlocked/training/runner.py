@@ -27,11 +27,10 @@ from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
 from unlocked.seeding import deterministic_kernels
-from unlocked.store import integrity, record
-from unlocked.store.integrity import try_lock
-from unlocked.store.record import folder_of
+from unlocked.store import integrity, provenance, record
+from unlocked.store.integrity import folder_of, try_lock
 from unlocked.tracking.logger import mode_of, share_wandb
-from unlocked.training import allocator, loop
+from unlocked.training import allocator, checkpoint, loop
 from unlocked.training.recorder import Recorder, Stop
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
@@ -57,7 +56,7 @@ def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset | None:
 
 def preload(run: Run) -> None:
     """Load what a run and similar ones need, so that forks of this process inherit it."""
-    _ = pkgutil.resolve_name(run.trainer), run.code, record.describe_process()
+    _ = pkgutil.resolve_name(run.trainer), run.code, provenance.describe_process()
     if mode_of(run.runtime) != "disabled":
         share_wandb()
     if (key := data_key(run)) not in SHARED:
@@ -156,7 +155,7 @@ def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -
     """Train to the end. Returns False if the checkpoint was unusable, so that a new `Training` object is needed."""
     try:
         loop.run_loop(training, recorder, data)
-    except loop.UnusableCheckpoint:
+    except checkpoint.UnusableCheckpoint:
         return False
     finally:
         if close := getattr(training, "close", None):  # only trainings with several processes have it

@@ -404,12 +404,6 @@ class AsyncGossip:
         self.close()
 
 
-def kept_buffers(module: nn.Module) -> list[tuple[str, Tensor]]:
-    """Return names and values of the persistent buffers of a module, without those of its submodules."""
-    passing = module._non_persistent_buffers_set
-    return [(name, own) for name, own in module._buffers.items() if own is not None and name not in passing]
-
-
 def check(state: dict[str, Any], length: int) -> None:
     """Raise `SettingError` unless `state_dict` of this or an earlier release returned `state`, for the same model."""
     if not {"x", "x_tilde", "counts"} <= {*state}:

@@ -91,8 +91,3 @@ def _nameless_file() -> int:
 def stride_of(like: Tensor) -> int:
     """Return the distance in bytes between the starts of two consecutive vectors."""
     return -(-like.numel() * like.element_size() // ALIGNED) * ALIGNED
-
-
-def bytes_of(vector: Tensor) -> memoryview:
-    """Return the memory of a CPU vector, without copying it."""
-    return memoryview(vector.view(torch.uint8).numpy())

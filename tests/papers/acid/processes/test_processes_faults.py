@@ -18,7 +18,7 @@ from driving import Short, Started, advance_to, drive, finals, pid_of
 from unlocked.errors import MachineError, SettingError
 from unlocked.papers.acid.processes.state import State, Tally
 from unlocked.papers.acid.processes.training import ProcessTraining
-from unlocked.store import record
+from unlocked.store import integrity, record
 from unlocked.training import loop
 from unlocked.training.recorder import Recorder
 
@@ -105,8 +105,8 @@ def test_the_record_names_the_lost(short: Short, started: Started, results: Path
             yield
 
     training.advance = advance
-    loop.run_loop(training, Recorder(record.folder_of(results, run), run), training.data)
-    made = record.load(record.folder_of(results, run))
+    loop.run_loop(training, Recorder(integrity.folder_of(results, run), run), training.data)
+    made = record.load(integrity.folder_of(results, run))
     (death,) = made.summary["counts"]["deaths"]
     assert (death["worker"], death["reason"]) == (3, "was killed by SIGKILL")
     assert made.summary["status"] == "completed"
@@ -186,7 +186,7 @@ def test_sigterm_checkpoints_all_and_a_restart_resumes(command: Any, results: Pa
     assert process.returncode == 128 + signal.SIGTERM, errors
     assert "a checkpoint is kept" in errors
     assert not psutil.wait_procs(workers, timeout=10)[1]
-    folder = record.folder_of(results, start.args[0])
+    folder = integrity.folder_of(results, start.args[0])
     assert list(record.partial_folder(folder).glob("checkpoint-*.pt"))
     again, _ = start()
     _, errors = again.communicate(timeout=300)

@@ -17,7 +17,7 @@ from driving import Short, Started, check_accounts, drive
 from unlocked import launcher
 from unlocked.errors import SettingError
 from unlocked.papers.acid.processes.training import ProcessTraining
-from unlocked.store import record
+from unlocked.store import integrity
 from unlocked.training import runner
 
 
@@ -68,7 +68,7 @@ def test_two_agents_of_torchrun(short: Short, config_file: Any, results: Path) -
         errors = agent.communicate(timeout=300)[1]
         assert agent.returncode == 0, errors
     for run in runs:
-        summary = json.loads((record.folder_of(results, run) / "summary.json").read_text())
+        summary = json.loads((integrity.folder_of(results, run) / "summary.json").read_text())
         assert summary["counts"]["gradients"] == 80
         assert summary["counts"]["deaths"] == []
 
