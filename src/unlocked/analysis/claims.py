@@ -25,10 +25,10 @@ from unlocked.analysis.statistics import Evidence, NotRun, RunMismatchError
 from unlocked.errors import DataError, SettingError
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, PUBLISHED, Table
-from unlocked.planning import migrations
 from unlocked.planning.plan import Claim
 from unlocked.planning.schema import Part
 from unlocked.settings import flatten
+from unlocked.store import migrations
 
 INCONCLUSIVE, NOT_RUN = "inconclusive", "not run"
 NO_DIFFERENCE = "no difference"  # the effect lies within the margin around the threshold

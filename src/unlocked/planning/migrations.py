@@ -1,7 +1,8 @@
-"""Converts what earlier releases stored to the current format.
+"""The door for what people wrote for earlier releases: settings, scale files and published values.
 
 Every stored file contains the number of its `format`; a file without one has format 1, that of release 0.1.0. Files are
 converted when they are read, and never changed on disk. A format newer than this version's is refused with a message.
+What trainings wrote enters by `store.migrations`.
 """
 
 from __future__ import annotations
@@ -9,17 +10,13 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Container, Iterable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any
 
 from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.settings import Settings, dotted, flatten, names, nest, setting, specs
-
-if TYPE_CHECKING:
-    import pandas as pd
+from unlocked.settings import Settings, dotted, flatten, names, nest, specs
 
 FORMAT = 2  # current format of records, checkpoints, tables of runs, settings files and chosen learning rates
 SCALE_FORMAT = 3  # current format of scale files; since 3, the numbers of figures and tables are the papers' own
@@ -42,21 +39,9 @@ REMOVED_VALUES = {  # removed values of existing settings; one paper still has l
     "optim.schedule": ["large_batch", "step"],
 }
 RENAMED = {("runtime.execution", "one_by_one"): "loop"}  # new names of values, by setting and old name
-METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
 TRAINING: dict[str, dict[str, Any]] = {  # what 0.1.0 had where the papers' settings have something else since
     "acid": {"optim.clip": None},
     "forward_gradient": {"model.init": "default", "model.auxiliaries": "default"},
-}
-# Code digests of 0.1.0, each with that of the commit LATER, which produces identical histories except for rounding.
-LATER = "844e00ddb9803029c64f60e1cb5cc7f8bd414dee"
-SAME_RESULTS = {
-    "993073e2e7dd178e": "833a729d0c4db39f",  # gossip
-    "cb8357272c176e01": "833a729d0c4db39f",  # gossip studies that train no network
-    "a9d8dc8eeb9b04af": "985a51aed8c7268e",  # all-reduce
-    "2712fcd5d28b48f0": "907c2292609b6cf6",  # processes
-    "57f76ef3858ab024": "0c3d10fb13ae882a",  # forward gradients
-    # studies of untrained networks; the one of the estimator's error now measures more than in 0.1.0
-    "f2c2aec61498a6d5": "4b2f6609fbfe66c1",
 }
 # By paper: today's names of the figures and tables that had another's number in scale files of formats 1 and 2.
 RENUMBERED = {
@@ -93,15 +78,6 @@ EARLIER_LABELS = {
         "table_6": r"com/∇|virtual minutes|averagings|communications",
     }
 }
-
-
-class Metrics(dict[str, Any]):
-    """Final metrics of a record, which also has them under the names of earlier releases."""
-
-    def __missing__(self, name: str) -> Any:
-        if name not in METRICS:
-            raise KeyError(name)
-        return self[METRICS[name]]
 
 
 class NewerFormatError(DataError):
@@ -150,39 +126,6 @@ def refuse_removed(kind: type[Run], flat: Mapping[str, Any]) -> None:
             gone = value not in (dict(names(kind))[key].rule.allowed() or ())
         if gone:
             raise RemovedSettingError(key, value, SINCE)
-
-
-@dataclass(frozen=True)
-class UnsupportedRun(Run):
-    """A run of an earlier release that this version cannot train. Its settings are kept as they were stored."""
-
-    paper: ClassVar[str] = "ended"
-    stored: dict[str, Any] = setting(None, "settings as stored in its file", empty=dict)
-
-    def slug(self) -> str:
-        return "ended"
-
-    def identity(self) -> dict[str, Any]:
-        return {key: value for key, value in self.stored.items() if key != "runtime"}
-
-
-def upgrade_summary(stored: dict[str, Any], run: Run | None) -> dict[str, Any]:
-    """Convert the summary of a record to the current format.
-
-    Only summaries of release 0.1.0 change, which have no digest: the same settings had another id and hash there, and
-    some metrics another name. Without a `run`, the summary is returned as it is.
-    """
-    if run is None or "digest" in stored:
-        return stored
-    metrics = {METRICS.get(name, name): value for name, value in stored["metrics"].items()}
-    own = {} if isinstance(run, UnsupportedRun) else {"run_id": run.id, "config_hash": run.hash}
-    return stored | own | {"metrics": metrics}
-
-
-def same_results(provenance: dict[str, Any]) -> dict[str, Any]:
-    """Replace the code of release 0.1.0 in a record's provenance by the commit LATER, which gives the same results."""
-    later = SAME_RESULTS.get(provenance["code"])
-    return provenance | {"code": later, "commit": LATER} if later else provenance
 
 
 def renumber_items(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -254,27 +197,3 @@ def upgrade_scale_part(
         elif name not in idle:
             kept[name] = value[0] if isinstance(value, list) and [type(one) for one in value] == [list] else value
     return kept, idle
-
-
-def upgrade_table(rows: pd.DataFrame, where: Path, **missing: Any) -> pd.DataFrame:
-    """Return a stored table with the columns `missing` (name=value) added where the table does not have them."""
-    check_format({"format": int(max(rows.get("format", [1]), default=1))}, where)
-    return rows.assign(**{name: value for name, value in missing.items() if name not in rows})
-
-
-def read_item_of_0_1_0(stem: Path, kind: str) -> dict[str, Any]:
-    """Read the figure or table of an item that release 0.1.0 wrote, which has no `<stem>.json`.
-
-    A figure's size comes from its PNG file, a table's contents from its Markdown file.
-    """
-    if kind == "figure":
-        head = (path := stem.with_suffix(".png")).read_bytes()[16:24]
-        # The file has 200 dots per inch; reports show 120 pixels per inch.
-        width, height = (round(0.6 * int.from_bytes(head[at : at + 4], "big")) for at in (0, 4))
-        return {"picture": {"path": path, "width": width, "height": height}, "table": None}
-    from unlocked.items.table import Table
-
-    lines = stem.with_suffix(".md").read_text(encoding="utf-8").splitlines()
-    columns, _, *rows = (tuple(map(str.strip, line.strip("|").split("|"))) for line in lines if line[:1] == "|")
-    notes = tuple(line for line in lines if line and line[0] not in "|*")
-    return {"picture": None, "table": Table(columns, tuple(rows), (False,) * len(columns), notes).narrow()}

@@ -24,12 +24,11 @@ from unlocked.items.context import facts
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
-from unlocked.planning import migrations
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report.build import load_existing_records
 from unlocked.settings import flatten
-from unlocked.store import archive, record
+from unlocked.store import archive, migrations, record
 from unlocked.vision.data import DATASETS
 
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
@@ -62,9 +61,8 @@ def read_runs(path: Path) -> pd.DataFrame:
     kinds = {name: str for name in there if name not in (*NUMBERS, "modified")}
     text = pd.DataFrame(rows, columns=there).to_csv(index=False)
     table = pd.read_csv(io.StringIO(text), dtype=kinds).set_index("run")
-    return migrations.upgrade_table(table, path, data_copies=None, generation=None, group=table["config"], format=1)[
-        list(COLUMNS)
-    ]
+    missing = {"data_copies": None, "generation": None, "group": table["config"], "format": 1}
+    return migrations.upgrade_table(table, path, **missing)[list(COLUMNS)]
 
 
 def origin(path: Path) -> str:

@@ -8,7 +8,6 @@ at every start of the workflow, so it must not import torch or pandas.
 from __future__ import annotations
 
 import fcntl
-import functools
 import hashlib
 import itertools
 import json
@@ -17,10 +16,11 @@ from pathlib import Path
 from typing import IO, Any
 
 from unlocked._utils.console import say
-from unlocked.errors import DataError, StorageError, named
+from unlocked.errors import StorageError, named
 from unlocked.fingerprint import history
 from unlocked.papers.run import Run
-from unlocked.planning import config, migrations
+from unlocked.planning.migrations import FORMAT, NewerFormatError, check_format
+from unlocked.store import migrations
 
 FILES = ("config.yaml", "history.parquet")  # files of a record, besides its summary
 COUNTS_FOR = "counts_for"  # optional file in a record's folder, written by `override_validity`
@@ -33,49 +33,10 @@ def folder_of(results: Path, run: Run) -> Path:
     return results / run.scale / run.paper / run.id
 
 
-def resolve_record_folder(folder: Path) -> Path:
-    """Return the folder that contains a record: `folder`, or the one that release 0.1.0 used.
-
-    In 0.1.0 the same runs had other ids, after which the folders are named.
-    """
-    if folder.exists() or not folder.parent.is_dir():
-        return folder
-    return of_0_1_0(folder.parent, folder.parent.stat().st_mtime_ns).get(folder.name, folder)
-
-
-@functools.lru_cache(maxsize=8)
-def of_0_1_0(parent: Path, _changed: int) -> dict[str, Path]:
-    """Return the records of release 0.1.0 in a folder, keyed by the ids that their runs have today.
-
-    `_changed` is the folder's modification time: a new one makes the cached result invalid.
-    """
-    return {run.id: path for path in parent.iterdir() if (run := run_of_0_1_0(path)) is not None}
-
-
-@functools.cache
-def run_of_0_1_0(folder: Path) -> Run | None:
-    """Return the run of a record of release 0.1.0, or None if the folder contains anything else.
-
-    Such records are recognised by their summary, which has no digest.
-    """
-    try:
-        if "digest" in read_summary(folder):
-            return None
-        return config.build_stored_run(config.read_yaml(folder / "config.yaml"), {}, folder)[0]
-    except (OSError, ValueError, DataError):
-        return None
-
-
 def hash_file(path: Path) -> str:
     """Return the SHA-256 of a file, in hex."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
-
-
-def read_summary(folder: Path) -> dict[str, Any]:
-    """Return the contents of a record's `summary.json`, without checking or converting them."""
-    summary: dict[str, Any] = json.loads((resolve_record_folder(folder) / "summary.json").read_bytes())
-    return summary
 
 
 def hash_summary(summary: dict[str, Any]) -> str:
@@ -86,7 +47,7 @@ def hash_summary(summary: dict[str, Any]) -> str:
 
 def seal_summary(summary: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Return a summary with three entries added: its format, the digests of the files in `folder`, and its own."""
-    summary = summary | {"format": migrations.FORMAT, "files": {name: hash_file(folder / name) for name in FILES}}
+    summary = summary | {"format": FORMAT, "files": {name: hash_file(folder / name) for name in FILES}}
     return summary | {"digest": hash_summary(summary)}
 
 
@@ -98,12 +59,12 @@ def unseal_summary(summary: dict[str, Any]) -> dict[str, Any]:
 def find_damage(folder: Path) -> str | None:
     """Return what is wrong with the record in a folder, or None if it is intact.
 
-    The files of old records without digests cannot be checked and are assumed to be intact. Raises `formats.Newer` for
+    The files of old records without digests cannot be checked and are assumed to be intact. Raises `NewerFormatError` for
     a record that a later version wrote, because it must not be replaced.
     """
     try:
-        summary = read_summary(folder)
-        migrations.check_format(summary, folder)
+        summary = migrations.read_stored_summary(folder)
+        check_format(summary, folder)
         if summary["run_id"] != folder.name.removesuffix(".partial"):
             return f"its summary is that of {summary['run_id']}"
         if "digest" not in summary:
@@ -111,7 +72,7 @@ def find_damage(folder: Path) -> str | None:
         if summary["digest"] != hash_summary(summary):
             return "its summary.json was altered"
         altered = [name for name in FILES if summary["files"][name] != hash_file(folder / name)]
-    except migrations.NewerFormatError:
+    except NewerFormatError:
         raise
     except Exception as error:  # damaged files can raise errors of any type
         return f"it cannot be read ({named(error)})"
@@ -123,12 +84,12 @@ def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
 
     The code is ignored if `any_code` is set or the run's `runtime.reuse` is not `same_code`.
     """
-    if find_damage(folder := resolve_record_folder(folder)) is not None:
+    if find_damage(folder := migrations.resolve_record_folder(folder)) is not None:
         return False
     try:
-        summary = migrations.upgrade_summary(read_summary(folder), run_of_0_1_0(folder))
-        made = migrations.same_results(summary["provenance"])
-        same_code = any_code or run.runtime.reuse != "same_code" or history.gives_same_results(made, run)
+        summary = migrations.read_summary(folder)
+        ignores_code = any_code or run.runtime.reuse != "same_code"
+        same_code = ignores_code or history.gives_same_results(summary["provenance"], run)
         complete = summary["config_hash"] == run.hash and summary["status"] in ("completed", "diverged")
     except (OSError, ValueError, KeyError, TypeError):
         return False
@@ -141,8 +102,9 @@ def is_valid(folder: Path, run: Run) -> bool:
     This is `matches_run`, unless `override_validity` has accepted a record of other code, or rejected the record.
     """
     path = folder / COUNTS_FOR
-    told = path.read_text() if path.is_file() else None
-    return told != "" and matches_run(folder, run, any_code=told is not None and told == run.code)
+    code = path.read_text() if path.is_file() else None
+    is_accepted = bool(code) and history.gives_same_results({"code": code}, run)
+    return code != "" and matches_run(folder, run, any_code=is_accepted)
 
 
 def override_validity(folder: Path, code: str) -> None:

@@ -27,9 +27,10 @@ from unlocked._utils.console import say
 from unlocked.errors import DataError
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
-from unlocked.planning import config, migrations
+from unlocked.planning import config
+from unlocked.planning.migrations import FORMAT, NewerFormatError, check_format
 from unlocked.settings import flatten
-from unlocked.store import integrity
+from unlocked.store import integrity, migrations
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 HISTORY = {
@@ -60,7 +61,7 @@ class Record:
     @property
     def config(self) -> DictConfig:
         """The settings in `config.yaml`, untyped as in version 0.1.0. `run` has the same settings with types."""
-        return OmegaConf.create(migrations.check_format(config.read_yaml(self.folder / "config.yaml"), self.folder))
+        return OmegaConf.create(check_format(config.read_yaml(self.folder / "config.yaml"), self.folder))
 
     @property
     def diverged(self) -> bool:
@@ -133,7 +134,7 @@ def write(folder: Path, run: Run, history: pd.DataFrame, summary: dict[str, Any]
     jsonschema.Draft202012Validator(SCHEMA).validate(summary)
     working = partial_folder(folder)
     working.mkdir(parents=True, exist_ok=True)
-    settings = {"format": migrations.FORMAT} | run.settings()
+    settings = {"format": FORMAT} | run.settings()
     (working / "config.yaml").write_text(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     history.astype(HISTORY).to_parquet(working / "history.parquet", index=False)
     summary = integrity.seal_summary(summary, working)
@@ -151,7 +152,7 @@ def has_lost_its_summary(folder: Path) -> bool:
     if not (folder / "summary.json").exists():
         return True
     with suppress(ValueError):
-        summary = integrity.read_summary(folder)
+        summary = migrations.read_stored_summary(folder)
         return summary.get("digest") == integrity.hash_summary(summary) and integrity.find_damage(folder) is not None
     return False
 
@@ -178,20 +179,16 @@ def finish_replacing(folder: Path) -> None:
 
 def load(folder: str | Path) -> Record:
     """Read a record of any release. Raises `DataError` if it is missing, unfinished or damaged."""
-    folder = integrity.resolve_record_folder(Path(folder))
+    folder = migrations.resolve_record_folder(Path(folder))
     if not (folder / "summary.json").is_file():
         state = "is unfinished: run the workflow again" if partial_folder(folder).exists() else "does not exist"
         raise DataError(f"record {folder} {state}")
     try:
         if (wrong := integrity.find_damage(folder)) is not None:
             raise ValueError(wrong)
-        run = read_run(folder)
-        history = pd.read_parquet(folder / "history.parquet")
-        summary = migrations.upgrade_summary(integrity.read_summary(folder), run)
-        history["metric"] = history["metric"].replace(migrations.METRICS)
+        run, history, summary = migrations.read_record(folder)
         jsonschema.Draft202012Validator(SCHEMA).validate(summary)
-        summary = summary | {"metrics": migrations.Metrics(summary["metrics"])}
-    except migrations.NewerFormatError:
+    except NewerFormatError:
         raise
     except Exception as error:
         reason = " ".join(str(getattr(error, "message", error)).split())
@@ -199,21 +196,9 @@ def load(folder: str | Path) -> Record:
     return Record(folder, run, history, summary)
 
 
-def read_run(folder: Path) -> Run:
-    """Return the run of a record.
-
-    If this version no longer supports such runs, the result is an `EndedRun` that only holds the stored settings.
-    """
-    values = config.read_yaml(folder / "config.yaml")
-    try:
-        return config.build_stored_run(values, {}, folder)[0]
-    except migrations.RemovedSettingError:
-        return migrations.UnsupportedRun(values["scale"], values["seed"], stored=values)
-
-
 def is_record(folder: Path) -> bool:
     named = re.search(r"-[0-9a-f]{8}$", folder.name) and not folder.name.startswith("damaged-")
-    return bool(named) and (integrity.resolve_record_folder(folder) / "summary.json").is_file()
+    return bool(named) and (migrations.resolve_record_folder(folder) / "summary.json").is_file()
 
 
 def load_readable(folders: Iterable[Path]) -> Iterator[Record]:

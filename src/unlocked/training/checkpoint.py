@@ -14,8 +14,8 @@ from unlocked._utils.units import human_time
 from unlocked.errors import Interrupted, named
 from unlocked.fingerprint import history
 from unlocked.papers.base import Training
-from unlocked.planning import migrations
-from unlocked.store import integrity, provenance, record
+from unlocked.planning.migrations import FORMAT, NewerFormatError
+from unlocked.store import integrity, migrations, provenance, record
 from unlocked.training.recorder import Recorder
 
 if TYPE_CHECKING:
@@ -55,7 +55,8 @@ class Checkpoint:
                 integrity.set_aside(path, "its content is not what was written")
                 continue
             try:
-                state = migrations.check_format(torch.load(path, map_location="cpu", weights_only=True), path)
+                stored = torch.load(path, map_location="cpu", weights_only=True)
+                state = migrations.upgrade_checkpoint(stored, path, self.images)
                 if self.is_compatible(state):
                     return self.restore(state)
                 say(f"{self.recorder.run.id} starts from the beginning: {path} is from other code or other images")
@@ -63,7 +64,7 @@ class Checkpoint:
                 MemoryError,
                 OSError,
                 torch.OutOfMemoryError,
-                migrations.NewerFormatError,
+                NewerFormatError,
             ):  # not caused by the file
                 raise
             except Exception as error:
@@ -77,14 +78,10 @@ class Checkpoint:
 
         Settings and images must be the same, and the code must produce identical results.
         """
-        run, (settings, _, code) = self.recorder.run, state["identity"].partition(" ")
-        made = {"code": code, "commit": state.get("commit", migrations.LATER)}  # which did not store it
-        same_images = state.get("images", self.images) == self.images
-        return (
-            settings == run.hash
-            and same_images
-            and (code == self.recorder.code or history.gives_same_results(made, run))
-        )
+        run = self.recorder.run
+        settings, _, code = state["identity"].partition(" ")
+        same_code = code == self.recorder.code or history.gives_same_results({"code": code}, run)
+        return settings == run.hash and state["images"] == self.images and same_code
 
     def tell_of_0_1_0(self) -> None:
         """Print a line for each checkpoint of 0.1.0 that may belong to this run. Only version 0.1.0 can continue it."""
@@ -115,7 +112,7 @@ class Checkpoint:
         recorder, stop = self.recorder, self.recorder.stop and self.recorder.stop.requested
         if stop or time.monotonic() - self.saved > 60 * recorder.run.runtime.checkpoint_minutes:
             state = {
-                "format": migrations.FORMAT,
+                "format": FORMAT,
                 "identity": self.identity,
                 "commit": provenance.describe_process()["commit"],
             }

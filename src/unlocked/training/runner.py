@@ -29,6 +29,7 @@ from unlocked.planning import gpus, resources
 from unlocked.seeding import deterministic_kernels
 from unlocked.store import integrity, provenance, record
 from unlocked.store.integrity import folder_of, try_lock
+from unlocked.store.migrations import resolve_record_folder
 from unlocked.tracking.logger import mode_of, share_wandb
 from unlocked.training import allocator, checkpoint, loop
 from unlocked.training.recorder import Recorder, Stop
@@ -131,7 +132,7 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         record.finish_replacing(folder)
         if integrity.is_valid(folder, run):
             return False
-        if (older := integrity.resolve_record_folder(folder)) != folder:
+        if (older := resolve_record_folder(folder)) != folder:
             say(f"{run.id} is trained again: today's code gives other results than 0.1.0, which wrote {older}")
         record.set_damaged_aside(folder)
         if (seconds := run.estimate().seconds) > 60:

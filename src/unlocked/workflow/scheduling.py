@@ -18,6 +18,7 @@ from unlocked.errors import choose
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Item, Plan
 from unlocked.store import integrity
+from unlocked.store.migrations import resolve_record_folder
 from unlocked.workflow import fork_server
 
 AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
@@ -72,7 +73,7 @@ class Call:
         Release 0.1.0 named the folders of records differently. The path of such a record contains `/./`, so that it
         matches no rule's output and Snakemake does not try to make it.
         """
-        if (place := integrity.resolve_record_folder(folder)) != folder and self.is_valid(folder.name):
+        if (place := resolve_record_folder(folder)) != folder and self.is_valid(folder.name):
             return f"{place.parent}/./{place.name}/summary.json"
         return str(folder / "summary.json")
 

@@ -1,0 +1,158 @@
+"""The door for what earlier releases wrote: records, checkpoints and tables enter here and leave in today's format.
+
+Nothing is changed on disk. What people write themselves, settings and scale files, enters by `planning.migrations`.
+Snakemake imports this module at every start, so it imports pandas only when a history is read.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, ClassVar
+
+from unlocked.errors import DataError
+from unlocked.papers.run import Run
+from unlocked.planning import config
+from unlocked.planning.migrations import RemovedSettingError, check_format
+from unlocked.settings import setting
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
+
+
+class Metrics(dict[str, Any]):
+    """Final metrics of a record, which also has them under the names of earlier releases."""
+
+    def __missing__(self, name: str) -> Any:
+        if name not in METRICS:
+            raise KeyError(name)
+        return self[METRICS[name]]
+
+
+@dataclass(frozen=True)
+class UnsupportedRun(Run):
+    """A run of an earlier release that this version cannot train. Its settings are kept as they were stored."""
+
+    paper: ClassVar[str] = "ended"
+    stored: dict[str, Any] = setting(None, "settings as stored in its file", empty=dict)
+
+    def slug(self) -> str:
+        return "ended"
+
+    def identity(self) -> dict[str, Any]:
+        return {key: value for key, value in self.stored.items() if key != "runtime"}
+
+
+def resolve_record_folder(folder: Path) -> Path:
+    """Return the folder that contains a record: `folder`, or the one that release 0.1.0 used.
+
+    In 0.1.0 the same runs had other ids, after which the folders are named.
+    """
+    if folder.exists() or not folder.parent.is_dir():
+        return folder
+    return find_records_of_0_1_0(folder.parent, folder.parent.stat().st_mtime_ns).get(folder.name, folder)
+
+
+@functools.lru_cache(maxsize=8)
+def find_records_of_0_1_0(parent: Path, _changed: int) -> dict[str, Path]:
+    """Return the records of release 0.1.0 in a folder, keyed by the ids that their runs have today.
+
+    `_changed` is the folder's modification time: a new one makes the cached result invalid.
+    """
+    return {run.id: path for path in parent.iterdir() if (run := read_run_of_0_1_0(path)) is not None}
+
+
+@functools.cache
+def read_run_of_0_1_0(folder: Path) -> Run | None:
+    """Return the run of a record of release 0.1.0, or None if the folder contains anything else.
+
+    Such records are recognised by their summary, which has no digest.
+    """
+    try:
+        if "digest" in read_stored_summary(folder):
+            return None
+        return config.build_stored_run(config.read_yaml(folder / "config.yaml"), {}, folder)[0]
+    except (OSError, ValueError, DataError):
+        return None
+
+
+def read_stored_summary(folder: Path) -> dict[str, Any]:
+    """Return the contents of a record's `summary.json`, without checking or converting them."""
+    summary: dict[str, Any] = json.loads((resolve_record_folder(folder) / "summary.json").read_bytes())
+    return summary
+
+
+def upgrade_summary(stored: dict[str, Any], run: Run | None) -> dict[str, Any]:
+    """Convert the summary of a record to the current format.
+
+    Only summaries of release 0.1.0 change, which have no digest: the same settings had another id and hash there, and
+    some metrics another name. Without a `run`, the summary is returned as it is.
+    """
+    if run is None or "digest" in stored:
+        return stored
+    metrics = {METRICS.get(name, name): value for name, value in stored["metrics"].items()}
+    own = {} if isinstance(run, UnsupportedRun) else {"run_id": run.id, "config_hash": run.hash}
+    return stored | own | {"metrics": metrics}
+
+
+def read_run(folder: Path) -> Run:
+    """Return the run of a record.
+
+    If this version no longer supports such runs, the result is an `EndedRun` that only holds the stored settings.
+    """
+    values = config.read_yaml(folder / "config.yaml")
+    try:
+        return config.build_stored_run(values, {}, folder)[0]
+    except RemovedSettingError:
+        return UnsupportedRun(values["scale"], values["seed"], stored=values)
+
+
+def read_summary(folder: Path) -> dict[str, Any]:
+    """Return the summary of the record in a folder, in today's format."""
+    stored = read_stored_summary(folder)
+    return stored if "digest" in stored else upgrade_summary(stored, read_run_of_0_1_0(resolve_record_folder(folder)))
+
+
+def read_record(folder: Path) -> tuple[Run, pd.DataFrame, dict[str, Any]]:
+    """Return run, history and summary of the record in a folder, in today's format."""
+    import pandas as pd
+
+    run = read_run(folder)
+    history = pd.read_parquet(folder / "history.parquet")
+    history["metric"] = history["metric"].replace(METRICS)
+    summary = upgrade_summary(read_stored_summary(folder), run)
+    return run, history, summary | {"metrics": Metrics(summary["metrics"])}
+
+
+def upgrade_checkpoint(stored: Mapping[str, Any], where: Path, images: str) -> dict[str, Any]:
+    """Return a checkpoint in today's format. One without a checksum of its data is taken to be of these `images`."""
+    return {"images": images, **check_format(stored, where)}
+
+
+def upgrade_table(rows: pd.DataFrame, where: Path, **missing: Any) -> pd.DataFrame:
+    """Return a stored table with the columns `missing` (name=value) added where the table does not have them."""
+    check_format({"format": int(max(rows.get("format", [1]), default=1))}, where)
+    return rows.assign(**{name: value for name, value in missing.items() if name not in rows})
+
+
+def read_item_of_0_1_0(stem: Path, kind: str) -> dict[str, Any]:
+    """Read the figure or table of an item that release 0.1.0 wrote, which has no `<stem>.json`.
+
+    A figure's size comes from its PNG file, a table's contents from its Markdown file.
+    """
+    if kind == "figure":
+        head = (path := stem.with_suffix(".png")).read_bytes()[16:24]
+        # The file has 200 dots per inch; reports show 120 pixels per inch.
+        width, height = (round(0.6 * int.from_bytes(head[at : at + 4], "big")) for at in (0, 4))
+        return {"picture": {"path": path, "width": width, "height": height}, "table": None}
+    from unlocked.items.table import Table
+
+    lines = stem.with_suffix(".md").read_text(encoding="utf-8").splitlines()
+    columns, _, *rows = (tuple(map(str.strip, line.strip("|").split("|"))) for line in lines if line[:1] == "|")
+    notes = tuple(line for line in lines if line and line[0] not in "|*")
+    return {"picture": None, "table": Table(columns, tuple(rows), (False,) * len(columns), notes).narrow()}
