@@ -72,17 +72,21 @@ def _unsupported_python():
 
 def _unsupported_system():
     """Return a message if torch has no wheel for this operating system and processor, else None."""
-    system, machine = platform.system(), platform.machine()
+    system = platform.system()
+    machine = platform.machine()
     libc, version = platform.libc_ver()
     advice = "use a container or conda-forge's torch, see docs/install.md"
     if system == "Darwin" and machine != "arm64":
-        this, advice = "Intel Macs", f"on Apple silicon use a Python for arm64; else {advice}"
+        this = "Intel Macs"
+        advice = f"on Apple silicon use a Python for arm64; else {advice}"
     elif system == "Darwin":
         this = _is_older(platform.mac_ver()[0], OLDEST_MACOS) and f"macOS before {OLDEST_MACOS[0]}"
     elif system != "Linux" or machine not in ("x86_64", "aarch64") or sys.maxsize < 2**32:
-        this, advice = f"{system} on {machine}", "it needs 64-bit Linux on x86_64 or aarch64, or a Mac with arm64"
+        this = f"{system} on {machine}"
+        advice = "it needs 64-bit Linux on x86_64 or aarch64, or a Mac with arm64"
     elif "musl" in f"{libc} {sysconfig.get_config_var('HOST_GNU_TYPE')}":
-        this, advice = "Linux with musl, such as Alpine", "use a container, see docs/install.md"
+        this = "Linux with musl, such as Alpine"
+        advice = "use a container, see docs/install.md"
     else:
         this = libc == "glibc" and _is_older(version, OLDEST_GLIBC) and "glibc before {}.{}".format(*OLDEST_GLIBC)
     return f"the torch of requirements.lock has no wheel for {this}: {advice}" if this else None

@@ -7,10 +7,20 @@ from setuptools import setup
 from setuptools.command.build_py import build_py
 
 CARRIED = (
-    "Snakefile", "README.md", "environment.yml", "requirements.lock", "benchmarks/*.py", "configs/**/*", "docs/*",
-    "paper_figures/SHA256SUMS", "paper_figures/reduced/**/*", "paper_figures/photographs/**/*", "profiles/**/*",
-    "paper_figures/retrained/*", "workflow/**/*",
-)  # fmt: skip
+    "Snakefile",
+    "README.md",
+    "environment.yml",
+    "requirements.lock",
+    "benchmarks/*.py",
+    "configs/**/*",
+    "docs/*",
+    "paper_figures/SHA256SUMS",
+    "paper_figures/reduced/**/*",
+    "paper_figures/photographs/**/*",
+    "profiles/**/*",
+    "paper_figures/retrained/*",
+    "workflow/**/*",
+)
 
 
 class BuildWithFiles(build_py):

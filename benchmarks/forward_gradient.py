@@ -120,7 +120,9 @@ def bare(net: Net, images: Tensor, labels: Tensor, averaged: bool) -> list[tuple
       with a coefficient per tensor), also for their parameters;
     - the backward pass of the guess to the parameters of every block except the last.
     """
-    passes, features, found = [], images, []
+    passes = []
+    features = images
+    found = []
     for block in net.blocks:
         inputs = features.detach().requires_grad_()
         features = block(inputs)
@@ -133,7 +135,8 @@ def bare(net: Net, images: Tensor, labels: Tensor, averaged: bool) -> list[tuple
         found.append(tuple(of_head))
     target = guesses.pop()
     for index in reversed(range(len(passes))):
-        (inputs, outputs), parameters = passes[index], list(net.blocks[index].parameters())
+        (inputs, outputs) = passes[index]
+        parameters = list(net.blocks[index].parameters())
         is_last = index == len(guesses)
         wanted = [inputs] * (index > 0) + parameters * (averaged or is_last)
         if wanted:
@@ -205,7 +208,8 @@ def timed(width: float, turns: int) -> dict[str, list[tuple[float, float]]]:
 
 def table(width: float, turns: int) -> pages.Rows:
     """Return one row per step. All measurements except the last two columns are ratios to backpropagation."""
-    times, peaks = timed(width, turns), {}
+    times = timed(width, turns)
+    peaks = {}
     for name in times:
         with ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as own:
             peaks[name] = peak_bytes(computation(width, name)), own.submit(resident, width, name).result()

@@ -56,7 +56,9 @@ def measurements(settings: dict[str, Any]) -> Iterator[Measurement]:
 # The simulator's overhead, relative to forward and backward passes alone ("bare" gradients)
 
 RING = 64
-IMAGES, SIZE, BATCH = 4096, 14, 16
+IMAGES = 4096
+SIZE = 14
+BATCH = 16
 MEANINGS = {
     "engine_overhead": "time of a run's events one worker at a time / of the bare gradients (small convolutional net)",
     "engine_overhead_mlp": "the same, multilayer perceptron",
@@ -95,7 +97,8 @@ def contestants(network: str, options: pages.Options) -> dict[str, Callable[[], 
     """
     torch.set_num_threads(1)
     setup: dict[str, Any] = CIFAR10 if network == "resnet18" else SMALL | {"workers": RING}
-    data, turns = pages.noise(IMAGES, setup["size"], setup["channels"], 1), options.turns + 1
+    data = pages.noise(IMAGES, setup["size"], setup["channels"], 1)
+    turns = options.turns + 1
     run = Acid(
         data=PartitionedData(name=setup["data"], train_limit=IMAGES),  # replaced by the random data
         model=Network(name=network, width=setup["width"]),
@@ -128,7 +131,8 @@ def bare_turns(run: Acid, data: Dataset, gradients: int) -> Iterator[None]:
     Every worker has its own network, as in the simulator.
     """
     networks = [build_model(run, data).train() for _ in range(run.workers)]
-    images, labels = torch.randn(BATCH, data.channels, data.size, data.size), torch.arange(BATCH) % 10
+    images = torch.randn(BATCH, data.channels, data.size, data.size)
+    labels = torch.arange(BATCH) % 10
     for _ in range(run.evaluation.points):
         for number in range(gradients):
             network = networks[number % run.workers]
@@ -156,7 +160,8 @@ def growth_cell(study: str, workers: int) -> dict[str, Any]:
         settings["optim.epochs"] = GRADIENTS * workers / (1437 // 8)
     run = run_of(settings)
     data = load_data(data_key(run))
-    before, start = psutil.Process().memory_info().rss, time.process_time()
+    before = psutil.Process().memory_info().rss
+    start = time.process_time()
     training: Any = build_training(run, data)
     prepared = time.process_time()
     for _ in training.advance(0, 0):

@@ -30,7 +30,8 @@ from unlocked.planning.plan import Plan
 from unlocked.training.runner import build_training
 from unlocked.vision import models
 
-EPOCHS, IMAGES = 300, 50_000  # of a CIFAR-10 run of the A²CiD² paper at the scale `paper`
+EPOCHS = 300  # of a CIFAR-10 run of the A²CiD² paper at the scale `paper`
+IMAGES = 50_000
 
 
 @dataclass(frozen=True)
@@ -64,7 +65,9 @@ class Bench:
     """Makes trainings of one size on one device, and measures them."""
 
     def __init__(self, size: Size, device: str) -> None:
-        self.size, self.device, self.cuda = size, device, device.startswith("cuda")
+        self.size = size
+        self.device = device
+        self.cuda = device.startswith("cuda")
         self.data = pages.noise(size.images, size.pixels, 3, 4).to(device)
         self.bases = {
             key: RunFactory(paper, load_scale("gpu"), {"device": device, "wandb": "disabled"})
@@ -96,7 +99,8 @@ class Bench:
         self._wait()
         if self.cuda:
             torch.cuda.reset_peak_memory_stats(self.device)
-        done, start = 0, time.perf_counter()
+        done = 0
+        start = time.perf_counter()
         while done < self.size.gradients:
             done += compute()
         self._wait()
@@ -170,8 +174,12 @@ class Graphed:
     """
 
     def __init__(self, model: nn.Module, vectors: Tensor, images: Tensor, labels: Tensor) -> None:
-        self.model, self.vectors, self.turn = model.train(), vectors, 0
-        self.batch, self.images, self.labels = (images, labels), images.clone(), labels.clone()
+        self.model = model.train()
+        self.vectors = vectors
+        self.turn = 0
+        self.batch = (images, labels)
+        self.images = images.clone()
+        self.labels = labels.clone()
         self.flat = flat_parameters(model)
         self.gradient = torch.zeros_like(self.flat)
         bind(model, self.flat, self.gradient)
@@ -277,7 +285,8 @@ def hours(tables: dict[str, pages.Rows]) -> pages.Rows:
 
 def described(run: Run) -> dict[str, Any]:
     """Return a row with a run's paper, data set, network and estimated hours."""
-    data, network = run.data_set, getattr(run, "model", None)
+    data = run.data_set
+    network = getattr(run, "model", None)
     return {
         "paper": run.paper,
         "data": data.name if data else "none",

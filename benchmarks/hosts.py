@@ -36,7 +36,9 @@ from torch.nn.utils import parameters_to_vector
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.distributed.exchange import Memory
 
-BATCH, INPUTS, CLASSES = 32, 768, 10
+BATCH = 32
+INPUTS = 768
+CLASSES = 10
 LOOKS = 20  # times at which a host's model and counters are noted, after the start
 PATIENCE = 150.0  # seconds that hosts may need to start, or to end after their time
 NAMES = itertools.count()
@@ -139,7 +141,9 @@ class Host:
     """One worker of a job, in its own process. It leaves its measurements in a file of the job's folder."""
 
     def __init__(self, job: Job, rank: int, folder: Path, data: Data) -> None:
-        self.job, self.rank, self.folder = job, rank, folder
+        self.job = job
+        self.rank = rank
+        self.folder = folder
         self.images, self.labels = (part[rank :: len(job.mbit)] for part in data)
         self.found: dict[str, Any] = {"steps": [], "models": [], "sent": [], "statistics": []}
 
@@ -169,7 +173,8 @@ class Host:
         return time.monotonic() - self.begun
 
     def step(self, seconds: float) -> None:
-        end, chosen = time.monotonic() + seconds, torch.randint(len(self.labels), (BATCH,))
+        end = time.monotonic() + seconds
+        chosen = torch.randint(len(self.labels), (BATCH,))
         self.optimizer.zero_grad()
         loss = nn.functional.cross_entropy(self.module(self.images[chosen]), self.labels[chosen])
         time.sleep(max(0.0, end - time.monotonic()))
@@ -179,7 +184,8 @@ class Host:
 
     def train(self) -> None:
         """Train until the process is ended, so that no host waits for one that has stopped; or until `average_`."""
-        job, watcher = self.job, threading.Thread(target=self.watch)
+        job = self.job
+        watcher = threading.Thread(target=self.watch)
         watcher.start()
         time.sleep(max(0.0, -self.now()))
         while not job.average or self.now() < job.seconds:
@@ -195,7 +201,8 @@ class Host:
         time.sleep(PATIENCE)
 
     def timed(self, call: Callable[[], Any]) -> tuple[float, Any]:
-        before, result = self.now(), call()
+        before = self.now()
+        result = call()
         return self.now() - before, result
 
     def watch(self) -> None:
@@ -221,8 +228,11 @@ class Run:
     """A job whose hosts have been started. `stack` ends them."""
 
     def __init__(self, job: Job, data: Data, stack: contextlib.ExitStack) -> None:
-        self.job, self.folder = job, Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.events, self.killed, self.begun = sorted(job.events), set(), 0.0
+        self.job = job
+        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.events = sorted(job.events)
+        self.killed = set()
+        self.begun = 0.0
         self.bridge, self.names = stack.enter_context(network(len(job.mbit)))
         fork = multiprocessing.get_context("fork")
         self.processes = [
@@ -270,7 +280,8 @@ class Run:
 def run(jobs: Sequence[Job], data: Data) -> tuple[list[dict[int, dict[str, Any]] | None], float]:
     """Run jobs at the same time, each in its own network. Return `Run.found` of each, and the machine's use of CPU."""
     with contextlib.ExitStack() as stack:
-        runs, deadline = [Run(job, data, stack) for job in jobs], time.monotonic() + PATIENCE
+        runs = [Run(job, data, stack) for job in jobs]
+        deadline = time.monotonic() + PATIENCE
         while not all(one.has("ready") for one in runs):
             if time.monotonic() > deadline or not all(p.is_alive() for one in runs for p in one.processes):
                 raise SystemExit("the hosts have not started")

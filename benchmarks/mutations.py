@@ -35,9 +35,12 @@ UNBIASED = f" --deselect={FORWARD}estimator.py::test_random_guesses_are_unbiased
 ESTIMATES = " ".join(f"{FORWARD}{name}.py" for name in ("estimate_reference", "golden", "estimator", "measures"))
 ESTIMATES += UNBIASED
 SLOW = (
-    "every_part_finds_its_runs", "the_items_show_every_part", "claims_can_be_judged_before_anything_is_trained",
-    "the_command_prints_table_and_json", "the_readme_shows_the_verdicts_that_are_kept",
-)  # fmt: skip
+    "every_part_finds_its_runs",
+    "the_items_show_every_part",
+    "claims_can_be_judged_before_anything_is_trained",
+    "the_command_prints_table_and_json",
+    "the_readme_shows_the_verdicts_that_are_kept",
+)
 CLAIMS = "tests/analysis/test_claims.py"
 CLAIMS += "".join(f" --deselect={CLAIMS}::test_{name}" for name in SLOW)
 TESTS = {  # for every file, the tests that should notice errors in it

@@ -35,8 +35,11 @@ from unlocked.store.provenance import describe_process
 from unlocked.vision.data import load
 
 HERE = Path(__file__).parent
-SECONDS, SEEDS, TARGETS = 40.0, (1, 2, 3), (38, 40, 42)  # seed 0 chooses the settings; accuracies in per cent
-SLOW, FAST = 1.0, 50.0  # Mbit/s; on a slow link a vector takes eight gradients
+SECONDS = 40.0
+SEEDS = (1, 2, 3)  # seed 0 chooses the settings
+TARGETS = (38, 40, 42)  # accuracies in per cent
+SLOW = 1.0  # Mbit/s; a vector takes eight gradients
+FAST = 50.0  # Mbit/s
 LINKS = {"all links slow": (SLOW,) * 8, "one link slow": (FAST,) * 7 + (SLOW,), "all links fast": (FAST,) * 8}
 LATENCY = "all links slow, 25 ms each way"
 METHODS: dict[str, tuple[str, list[dict[str, Any]], dict[str, Any]]] = {  # method, options to try, look
@@ -48,7 +51,8 @@ METHODS: dict[str, tuple[str, list[dict[str, Any]], dict[str, Any]]] = {  # meth
     "DDP": ("ddp", [{}], {"color": style.BLUE, "ls": "--"}),
 }
 ON_FAST_LINKS = ("AsyncGossip", "DDP")
-RATES, FIRST = (0.003125, 0.00625, 0.0125, 0.025, 0.05, 0.1, 0.2, 0.4), 4  # learning rates; where the search starts
+RATES = (0.003125, 0.00625, 0.0125, 0.025, 0.05, 0.1, 0.2, 0.4)  # learning rates
+FIRST = 4  # where in RATES the search starts
 Row = dict[str, Any]
 
 
@@ -56,7 +60,8 @@ class Book:
     """The runs so far; measures those that are missing."""
 
     def __init__(self, options: argparse.Namespace) -> None:
-        self.options, self.path = options, options.results / "network.json"
+        self.options = options
+        self.path = options.results / "network.json"
         self.rows: list[Row] = json.loads(self.path.read_text()) if self.path.exists() else []
         self._data: dict[str, Data] = {}
 
@@ -68,7 +73,8 @@ class Book:
         """Return the rows of these jobs. If the stage was chosen, first run the missing ones, some at the same time."""
         missing = [job for job in jobs if self.find(job) is None] if stage in self.options.stages else []
         while missing:
-            some, missing = missing[:together], missing[together:]
+            some = missing[:together]
+            missing = missing[together:]
             learns = stage in ("search", "learn")
             noise = torch.randn(1024, hosts.INPUTS), torch.randint(hosts.CLASSES, (1024,))
             results, cpu = hosts.run(some, self.data("train") if learns else noise)
@@ -108,12 +114,14 @@ def summary(job: Job, found: dict[int, Row], test: Data | None) -> Row:
     if job.average:
         models = [own["final"].numpy().tobytes() for own in found.values()]
         row["average"] = round(max(own["average"] for own in found.values()), 2)
-        row["models"], row["workers"] = [*map(models.index, models)], [own["workers"] for own in found.values()]
+        row["models"] = [*map(models.index, models)]
+        row["workers"] = [own["workers"] for own in found.values()]
         row["told"] = [
             any("keeps its own" in one or "mean without" in one for one in own["said"]) for own in found.values()
         ]
     if test is not None:
-        net, row["accuracy"] = hosts.perceptron(job.width), []
+        net = hosts.perceptron(job.width)
+        row["accuracy"] = []
         for vector in torch.stack([torch.stack(own["models"]) for own in found.values()]).mean(0):
             torch.nn.utils.vector_to_parameters(vector, net.parameters())
             row["accuracy"].append(round(100 * float((net(test[0]).argmax(1) == test[1]).float().mean()), 2))
@@ -202,7 +210,8 @@ def draw(found: dict[str, dict[str, list[Row]]], path: Path) -> None:
     times = np.linspace(0, SECONDS, LOOKS + 1)
     for ax, methods in zip(axes[0], found.values(), strict=True):
         for name, rows in methods.items():
-            curves, look = np.array([row["accuracy"] for row in rows]), METHODS[name][2]
+            curves = np.array([row["accuracy"] for row in rows])
+            look = METHODS[name][2]
             ax.plot(times, np.median(curves, 0), label=name, **look)
             ax.fill_between(times, curves.min(0), curves.max(0), color=look["color"], alpha=0.15, linewidth=0)
         ax.set(xlabel="wall-clock time (s)", xlim=(0, SECONDS), ylim=(25, 47))
@@ -280,7 +289,8 @@ def outcome(row: Row) -> str:
 def disturbed(seed: int) -> Job:
     """Return a short run with a kill and a cut at random moments, about half of them during `average_`."""
     draws = random.Random(seed)
-    start, host = draws.uniform(0, 4), draws.randrange(4)
+    start = draws.uniform(0, 4)
+    host = draws.randrange(4)
     events = (start, "cut", host), (start + draws.uniform(0.1, 6), "mend", host)
     options = {"timeout": 4.0, "compression": draws.choice([None, 8, 4]), "graph": draws.choice(["ring", "complete"])}
     kill = draws.uniform(0, 4), "kill", draws.randrange(4)
@@ -347,7 +357,8 @@ def main() -> None:
     topology.chi(topology.build("ring", 4))  # imports once what every host would
     gc.freeze()
     options.results.mkdir(parents=True, exist_ok=True)
-    book, made = Book(options), describe_process()
+    book = Book(options)
+    made = describe_process()
     found = learning(book)
     speeds = [row for job in SPEEDS for row in speed_table(book, job)]
     tables = {"learning": learning_table(found), "speed": speeds, "chaos": chaos_table(book)}

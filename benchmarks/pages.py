@@ -86,7 +86,8 @@ def write(name: str, text: str, measure: Callable[[argparse.Namespace], dict[str
         parser.add_argument(*spellings, type=type(value[0] if many else value), default=value, nargs="*" * many or None)
     arguments = parser.parse_args()
     torch.set_num_threads(1)
-    made, load = describe_process(), round(os.getloadavg()[0], 2)
+    made = describe_process()
+    load = round(os.getloadavg()[0], 2)
     tables = measure(arguments)
     where = {"commit": made["commit"], **made["hardware"], **made["versions"], "load": load}
     told = "{processor}, {cores} cores, python {python}, torch {torch}; load of the machine before: {load}"

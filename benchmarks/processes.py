@@ -47,7 +47,8 @@ from unlocked.vision.data import Dataset
 # Ratios. All runs train on random data without evaluations, with two workers, or with four that sleep for most of the
 # time that a gradient takes.
 
-PAIR, WAITERS = 2, 4
+PAIR = 2
+WAITERS = 4
 WAIT_MILLISECONDS = 20.0  # time per gradient in which the processor is free, as if a GPU computed it
 LENGTH = {"mlp": 8, "conv": 2}  # gradients of a run, in multiples of `Options.gradients`; a run takes about a second
 NEVER = 1e-9  # communications per gradient: practically none
@@ -135,7 +136,8 @@ def outcome(run: acid.ProcessRun) -> Outcome:
         for _ in training.advance(0, 0):
             pass
         assert training.coordinator is not None
-        seconds, counts = training.coordinator.finish().seconds, training.counts()
+        seconds = training.coordinator.finish().seconds
+        counts = training.counts()
         tallies = training.tallies()
         cpu = [sum(getattr(tally, f"{name}cpu_seconds") for tally in tallies) for name in ("useful_", "overhead_")]
         return Outcome(counts["gradients"], counts.get("communications", 0), seconds, *cpu)
@@ -162,7 +164,8 @@ def averagings(options: pages.Options) -> dict[str, float]:
     """
     few = max(PAIR * 4, options.gradients // 8)
     run = run_of("conv", replace(options, gradients=few // LENGTH["conv"]), rate=DENSE)
-    size, count = len(ProcessTraining(run, noise()).start), max(16, int(few * DENSE / PAIR))
+    size = len(ProcessTraining(run, noise()).start)
+    count = max(16, int(few * DENSE / PAIR))
     perceptron = len(ProcessTraining(run_of("mlp", options), noise()).start)
     turns = [(outcome(run), bare(size, count)) for _ in range(options.turns + 1)][1:]
     return {
@@ -178,7 +181,9 @@ def bare(size: int, count: int) -> dict[str, float]:
     Returns the seconds per exchange by gloo, and the CPU seconds of both processes per exchange through shared memory.
     """
     store, port = rendezvous.serve("127.0.0.1")
-    context, lines, ends = multiprocessing.get_context("forkserver"), socket.socketpair(), []
+    context = multiprocessing.get_context("forkserver")
+    lines = socket.socketpair()
+    ends = []
     for worker, line in enumerate(lines):
         here, there = socket.socketpair()
         context.Process(target=exchange_alone, args=(there, line, port, worker, size, count)).start()
@@ -196,7 +201,8 @@ def exchange_alone(end: socket.socket, line: socket.socket, port: int, worker: i
     os.environ["GLOO_SOCKET_IFNAME"] = rendezvous.interface_name("lo")
     store = dist.TCPStore("127.0.0.1", port, is_master=False, wait_for_workers=False)
     dist.init_process_group("gloo", store=store, rank=worker, world_size=PAIR)
-    x, received = torch.zeros(size), torch.zeros(size)
+    x = torch.zeros(size)
+    received = torch.zeros(size)
     begun = 0.0
     for turn in range(count + 1):
         if turn == 1:  # the first exchange includes the time to connect
@@ -235,7 +241,8 @@ def share(line: socket.socket, worker: int, x: torch.Tensor, count: int) -> floa
 # Comparison with DistributedDataParallel, which overlaps backward passes with its all-reduce. An ordinary training loop
 # uses it, and then `AsyncGossip` for the same time. The processor is mostly free, as if a GPU computed the gradients.
 
-LAYERS, WIDTH = 4, 512
+LAYERS = 4
+WIDTH = 512
 BUCKET_MB = 1  # gradients reduced together: those of one layer, so that this overlaps with the other layers' passes
 CASES = tuple(itertools.product((PAIR, WAITERS), (1.0, 2.0)))  # number of workers, slowdown factor of one of them
 
@@ -245,7 +252,8 @@ class Device(nn.Module):
 
     def __init__(self, seconds: float) -> None:
         super().__init__()
-        self.layer, self.seconds = nn.Linear(WIDTH, WIDTH), seconds
+        self.layer = nn.Linear(WIDTH, WIDTH)
+        self.seconds = seconds
 
     def forward(self, x: torch.Tensor) -> torch.Tensor:
         y = self.layer(x).relu()
@@ -255,7 +263,8 @@ class Device(nn.Module):
 
 def gradients_until(model: nn.Module, step: Callable[[], object], more: Callable[[int], bool]) -> int:
     """Train on random data while `more(count)` is true, and return `count`, the number of gradients."""
-    x, count = torch.randn(BATCH, WIDTH), 0
+    x = torch.randn(BATCH, WIDTH)
+    count = 0
     while more(count):
         model.zero_grad()
         model(x).square().mean().backward()
@@ -273,7 +282,8 @@ def loop(folder: str, rank: int, workers: int, slow: float, turns: int, gradient
     torch.set_num_threads(1)
     os.environ["GLOO_SOCKET_IFNAME"] = rendezvous.interface_name("lo")
     dist.init_process_group("gloo", init_method=f"file://{folder}/store", rank=rank, world_size=workers)
-    seconds, found = 1e-3 * WAIT_MILLISECONDS / LAYERS * (slow if rank == 0 else 1.0), []
+    seconds = 1e-3 * WAIT_MILLISECONDS / LAYERS * (slow if rank == 0 else 1.0)
+    found = []
     for _ in range(turns + 1):
         model = nn.Sequential(*(Device(seconds) for _ in range(LAYERS)))
         parallel = DistributedDataParallel(model, bucket_cap_mb=BUCKET_MB)
@@ -298,7 +308,8 @@ def loop(folder: str, rank: int, workers: int, slow: float, turns: int, gradient
 
 def beside(turns: int, gradients: int) -> pages.Rows:
     """Compare gossip with DistributedDataParallel in all `CASES`."""
-    context, rows = multiprocessing.get_context("forkserver"), []
+    context = multiprocessing.get_context("forkserver")
+    rows = []
     context.set_forkserver_preload(["unlocked.gossip.distributed.async_gossip"])
     for workers, slow in CASES:
         with tempfile.TemporaryDirectory() as folder:
@@ -325,8 +336,12 @@ def beside(turns: int, gradients: int) -> pages.Rows:
 
 # Comparison with the virtual engine, the simulator
 
-WORKERS, GRADIENTS, STRETCH = 4, 896, 12.0
-METHODS, GRAPHS, RATES = ("baseline", "acid"), ("ring", "complete"), (0.5, 1.0, 2.0)
+WORKERS = 4
+GRADIENTS = 896
+STRETCH = 12.0
+METHODS = ("baseline", "acid")
+GRAPHS = ("ring", "complete")
+RATES = (0.5, 1.0, 2.0)
 ENGINES: dict[str, dict[str, Any]] = {
     "virtual": {"pairing": "availability", "gradient_read": "start", "clock.law": "gamma"},
     "processes": {"engine": "processes", "clock.slow_workers": WORKERS, "clock.slow_factor": STRETCH},

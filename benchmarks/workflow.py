@@ -42,7 +42,9 @@ def measure(checkout: Path, cores: int, arguments: list[str]) -> dict[str, float
     """Run the workflow of a checkout in an empty folder. Returns seconds of wall time and of CPU time."""
     line = [sys.executable, "-m", "snakemake", "--cores", str(cores), "--snakefile", str(checkout / "Snakefile")]
     with tempfile.TemporaryDirectory() as folder:
-        started, before, own = time.perf_counter(), count_cpu_seconds(), 0.0
+        started = time.perf_counter()
+        before = count_cpu_seconds()
+        own = 0.0
         process = psutil.Popen([*line, *arguments], cwd=folder, stdout=subprocess.DEVNULL)
         while process.poll() is None:
             with suppress(psutil.Error):

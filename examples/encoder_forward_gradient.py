@@ -29,7 +29,8 @@ class Rows(nn.Module):
 
     def __init__(self, features: int) -> None:
         super().__init__()
-        self.linear, self.place = nn.Linear(8, features), nn.Parameter(0.02 * torch.randn(8, features))
+        self.linear = nn.Linear(8, features)
+        self.place = nn.Parameter(0.02 * torch.randn(8, features))
 
     def forward(self, images: torch.Tensor) -> torch.Tensor:
         return self.linear(images.squeeze(1)) + self.place

@@ -29,8 +29,10 @@ def compare(depth: int, batch: int = 16) -> tuple[int, int]:
     The direction of the Jacobian-vector product is a random change of the first layer's output.
     """
     torch.manual_seed(0)
-    first, rest = (part := chain(depth))[:2], part[2:]
-    images, labels = torch.randn(batch, 3, 32, 32), torch.arange(batch) % 10
+    first = (part := chain(depth))[:2]
+    rest = part[2:]
+    images = torch.randn(batch, 3, 32, 32)
+    labels = torch.arange(batch) % 10
 
     def backpropagation() -> object:
         return torch.autograd.grad(cross_entropy(rest(first(images)), labels), [*part.parameters()])

@@ -27,9 +27,11 @@ METHODS = {
 def digits() -> tuple[torch.Tensor, torch.Tensor, torch.Tensor, torch.Tensor]:
     """Return training images, training labels, test images and test labels."""
     found = load_digits()
-    images, labels = torch.tensor(found.images, dtype=torch.float32)[:, None] / 16, torch.tensor(found.target)
+    images = torch.tensor(found.images, dtype=torch.float32)[:, None] / 16
+    labels = torch.tensor(found.target)
     order = torch.randperm(len(labels), generator=torch.Generator().manual_seed(0))
-    images, labels = images[order], labels[order]
+    images = images[order]
+    labels = labels[order]
     return images[:1400], labels[:1400], images[1400:], labels[1400:]
 
 

@@ -21,16 +21,20 @@ from torch.nn.parallel import DistributedDataParallel
 
 from unlocked.gossip import AsyncGossip
 
-STEPS, BATCH, LR = 150, 32, 0.05
+STEPS = 150
+BATCH = 32
+LR = 0.05
 SECONDS = 0.005  # added to each gradient, to imitate a larger model; worker 0 is delayed three times as long
 
 
 def data() -> tuple[Tensor, Tensor, Tensor, Tensor]:
     """Return training images, training labels, test images and test labels."""
     images, labels = load_digits(return_X_y=True)
-    x, y = torch.tensor(images, dtype=torch.float32) / 16, torch.tensor(labels)
+    x = torch.tensor(images, dtype=torch.float32) / 16
+    y = torch.tensor(labels)
     order = torch.randperm(len(x), generator=torch.Generator().manual_seed(0))
-    train, test = order[:1400], order[1400:]
+    train = order[:1400]
+    test = order[1400:]
     return x[train], y[train], x[test], y[test]
 
 
@@ -41,7 +45,8 @@ def network() -> nn.Module:
 
 def batches(x: Tensor, y: Tensor, more: Callable[[int], bool]) -> Iterator[tuple[Tensor, Tensor]]:
     """Yield random batches, different ones for each worker, while `more(number of batches so far)` is true."""
-    draws, count = torch.Generator().manual_seed(1 + dist.get_rank()), 0
+    draws = torch.Generator().manual_seed(1 + dist.get_rank())
+    count = 0
     while more(count):
         chosen = torch.randint(len(x), (BATCH,), generator=draws)
         time.sleep(SECONDS * (3 if dist.get_rank() == 0 else 1))

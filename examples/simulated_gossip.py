@@ -17,7 +17,8 @@ from torch.nn.functional import cross_entropy
 
 from unlocked.gossip import simulate
 
-WORKERS, BATCH = 64, 16
+WORKERS = 64
+BATCH = 16
 GRAPHS = {"ring": "ring", "ladder": nx.circular_ladder_graph(WORKERS // 2)}
 
 images, labels, test_images, test_labels = digits()

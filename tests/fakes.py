@@ -159,9 +159,11 @@ class WandbServer:
         """Return one page of a project's runs that have a tag."""
         if given["project"] not in self.projects:
             return {"project": None}
-        (tag,), first = json.loads(given["filters"])["tags"]["$in"], int(given.get("cursor") or 0)
+        (tag,) = json.loads(given["filters"])["tags"]["$in"]
+        first = int(given.get("cursor") or 0)
         runs = [run for run in self.runs.values() if run["project"] == given["project"] and tag in run.get("tags", ())]
-        states, last = {None: "running", 0: "finished"}, first + given["perPage"]
+        states = {None: "running", 0: "finished"}
+        last = first + given["perPage"]
         nodes = [{"name": run["name"], "projectId": 1, "state": states.get(run["exit"], "failed")} for run in runs]
         edges = [{"node": node, "cursor": str(place)} for place, node in enumerate(nodes, start=1)]
         page = {"edges": edges[first:last], "pageInfo": END | {"hasNextPage": last < len(runs)}}
@@ -169,7 +171,8 @@ class WandbServer:
 
     def listed_views(self, given: dict[str, Any]) -> dict[str, Any]:
         """Return the saved views of one type, or only those with a given name."""
-        kind, name = given.get("viewType", "runs"), given.get("viewName")
+        kind = given.get("viewType", "runs")
+        name = given.get("viewName")
         chosen = {key: one for key, one in self.saved.items() if one["type"] == kind and name in (None, one["name"])}
         views = [{"node": one, "cursor": key} for key, one in chosen.items()]
         return {"project": {"allViews": {"edges": views, "pageInfo": END}}}
@@ -266,7 +269,8 @@ class WandbServer:
 
     def artifact(self, key: str) -> dict[str, Any]:
         """Return the description of an artifact that clients receive."""
-        own, empty = self.artifacts[key], dict.fromkeys(("description", "updatedAt", "historyStep", "commitHash"))
+        own = self.artifacts[key]
+        empty = dict.fromkeys(("description", "updatedAt", "historyStep", "commitHash"))
         project = {"id": "1", "internalId": "1", "name": "unlocked", "entity": {"id": "1", "name": "team"}}
         sequence = {"__typename": "ArtifactSequence", "id": key, "name": own["name"], "project": project}
         shown = {"id": key, "artifactSequence": sequence, "versionIndex": 0, "artifactType": {"name": own["type"]}}

@@ -65,7 +65,8 @@ class Gpus(TorchFunctionMode):
         self.used = used
 
     def __torch_function__(self, function, types, arguments=(), options=None):
-        name, options = getattr(function, "__name__", ""), dict(options or {})
+        name = getattr(function, "__name__", "")
+        options = dict(options or {})
         if name == "__get__":
             return self.attribute(function, arguments[0])
         if name in ("to", "cpu"):
@@ -148,7 +149,8 @@ def functions_of_cuda(used):
 @contextlib.contextmanager
 def pretended_gpus():
     """Pretend two GPUs in this thread, in new threads and in a run's workers; yields the numbers of those in use."""
-    used, run = set(), threading.Thread.run
+    used = set()
+    run = threading.Thread.run
 
     def run_with_gpus(thread):
         with Gpus(used):

@@ -51,7 +51,8 @@ def script(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], Any]]:
 )
 def test_the_ratios(name: str, script: Callable[[str], Any], monkeypatch: pytest.MonkeyPatch) -> None:
     """All ratios are positive and explained, and the promised ones are among them."""
-    own, pages = script(name), script("pages")
+    own = script(name)
+    pages = script("pages")
     if name == "forward_gradient":
         monkeypatch.setattr(own, "fresh", lambda width, whole=own.fresh: whole(width, 4, 8))
     found = own.ratios(pages.Options(turns=1, gradients=64, width=0.0625))
@@ -87,7 +88,8 @@ def test_contestants_do_the_same_gradients(script: Callable[[str], Any], monkeyp
             super().__init__(*arguments)
             made.append(self)
 
-    gossip, pages = script("gossip"), script("pages")
+    gossip = script("gossip")
+    pages = script("pages")
     monkeypatch.setattr(gossip, "RING", 4)
     monkeypatch.setattr(gossip, "GossipTraining", Training)
     contestants = gossip.contestants("mlp", pages.Options(turns=2, gradients=8))
@@ -118,7 +120,8 @@ def test_peak_memory_of_a_step_stays_near_backpropagation(
 
 def test_processes_do_what_they_are_timed_for(script: Callable[[str], Any]) -> None:
     """Runs with and without gossip compute the same number of gradients, and only the former average."""
-    processes, options = script("processes"), script("pages").Options(turns=1, gradients=16)
+    processes = script("processes")
+    options = script("pages").Options(turns=1, gradients=16)
     on, off = (processes.outcome(processes.run_of("mlp", options, rate=rate)) for rate in (1.0, processes.NEVER))
     assert on.gradients == off.gradients == 16 * processes.LENGTH["mlp"]
     assert on.averagings > 0 == off.averagings

@@ -118,7 +118,8 @@ def test_data_describes_what_it_found(tmp_path: Path, capsys: pytest.CaptureFixt
 
 def test_as_a_program(start_command: Callable) -> None:
     """`python -m unlocked` exits with 2 and a one-line error, or with 0 and valid JSON."""
-    bad, good = start_command("plan", "--scale", "huge"), start_command("plan", "--paper", "acid", "--json")
+    bad = start_command("plan", "--scale", "huge")
+    good = start_command("plan", "--paper", "acid", "--json")
     assert len(bad.communicate(timeout=60)[1].strip().splitlines()) == 1
     described = json.loads(good.communicate(timeout=60)[0])
     assert described["total"]["runs"] == len(described["runs"]) > 10

@@ -131,14 +131,17 @@ AUXILIARY = """    elif name == "means":
 """
 COSTS = "".join(f'        "{net}": Law(last=1400),\n' for net in IN_BLOCKS)
 PUT = [  # file, existing text, text to insert before it
-    ("papers/acid/settings.py", "    batch_norm: str = setting(",
-     '    patience: float = setting(1.0, "what nobody needs", above=0)\n'),
+    (
+        "papers/acid/settings.py",
+        "    batch_norm: str = setting(",
+        '    patience: float = setting(1.0, "what nobody needs", above=0)\n',
+    ),
     ("vision/models.py", "MODELS: dict[", MODEL),
     ("vision/models.py", '    "resnet18": partial(', '    "logistic": _logistic,\n'),
     ("vision/networks.py", '    "resnet18": Network(', COST),
-    ("vision/auxiliary.py", '    else:\n        net = _cnn(', AUXILIARY),
+    ("vision/auxiliary.py", "    else:\n        net = _cnn(", AUXILIARY),
     ("vision/networks.py", '    "copy": {\n', f'    "means": {{\n{COSTS}    }},\n'),
-]  # fmt: skip
+]
 
 
 @pytest.fixture(scope="module")
@@ -205,9 +208,9 @@ def test_the_new_setting_is_documented_and_refused_like_any_other(copy: Path) ->
         ("forward_gradient.guesses", '\nregister(Guess("local", "again", "#000000", "head"))\n', "another guess"),
         ("forward_gradient.guesses", '\nregister(Guess("hue", "hue", "red", "head"))\n', "colour"),
         ("forward_gradient.targets", '\nregister(Target("Far", "far", "#000000", ""))\n', "lower-case"),
-        ("report.statistics", '\n@statistic()\ndef mute(evidence):\n    return 1.0\n', "docstring"),
+        ("report.statistics", "\n@statistic()\ndef mute(evidence):\n    return 1.0\n", "docstring"),
     ],
-)  # fmt: skip
+)
 def test_what_is_registered_wrongly_is_refused_when_it_is_registered(name: str, text: str, says: str) -> None:
     module = importlib.import_module(f"unlocked.{name}")
     with pytest.raises(ValueError, match=says) as error:

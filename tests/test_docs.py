@@ -59,7 +59,8 @@ def test_commands(line: str, plan: Plan) -> None:
     """
     words = shlex.split(re.sub(r"<[^>]*>|\.\.\.|\$\w+", "x", line))
     words = [EXAMPLES.get(word, word) for word in words]
-    program, rest = Path(words[0]).name, words[1:]
+    program = Path(words[0]).name
+    rest = words[1:]
     if program == "unlocked" and rest != ["--help"]:
         assert rest[0] in {action.__name__ for action in cli.COMMANDS}
         if len(rest) > 1:  # a single word only mentions a command
@@ -167,7 +168,8 @@ def test_what_is_stale_is_found(tmp_path: Path) -> None:
 def test_the_notebook(monkeypatch: pytest.MonkeyPatch) -> None:
     """The notebook's cells, executed in order, draw both figures. Its display is replaced, so Jupyter is not needed."""
     shown: list[str] = []
-    parent, display = ModuleType("IPython"), ModuleType("IPython.display")
+    parent = ModuleType("IPython")
+    display = ModuleType("IPython.display")
     vars(parent).update(version_info=(8, 24))  # read by matplotlib
     vars(display).update(Image=Path, Markdown=str, display=lambda path: shown.append(path.suffix))
     monkeypatch.setitem(sys.modules, "IPython", parent)

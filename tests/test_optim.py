@@ -19,7 +19,8 @@ MILESTONES = {"CIFAR10": (0.5, 0.75), "ImageNet": (0.3, 0.6, 0.8)}
 
 @pytest.mark.parametrize("key", ["CIFAR10_300ep_bs128_lr0.1/n=4", "ImageNet_90ep_bs128_lr0.1/n=64"])
 def test_large_batch_factor_is_that_of_the_released_code(golden: dict[str, Any], key: str) -> None:
-    case, workers = golden["large_batch_factor"][key], int(key.rsplit("=", 1)[1])
+    case = golden["large_batch_factor"][key]
+    workers = int(key.rsplit("=", 1)[1])
     budget = case["nb_grad_tot"], case["epochs_if_1_worker"], case["batch_size"], workers, MILESTONES[case["dataset"]]
     factors = [optim.large_batch_factor(step * workers, *budget) for step in case["local_step"]]
     assert len(factors) > 40
@@ -28,7 +29,8 @@ def test_large_batch_factor_is_that_of_the_released_code(golden: dict[str, Any],
 
 @given(workers=st.sampled_from([2, 4, 16, 64]), batch=st.sampled_from([64, 128, 256]))
 def test_large_batch_warms_up_linearly_and_then_only_falls(workers: int, batch: int) -> None:
-    total, epochs = 400 * 100, 100
+    total = 400 * 100
+    epochs = 100
     factors = [optim.large_batch_factor(k, total, epochs, batch, workers, (0.5, 0.75)) for k in range(0, total, 100)]
     top = batch * workers / 256
     assert factors[0] == 1
@@ -48,14 +50,17 @@ def test_no_warmup_starts_at_the_top() -> None:
 def test_flat_momentum_sgd_is_torchs(momentum: float, decay: float) -> None:
     """Six steps agree with torch.optim.SGD if its one-dimensional parameters have no weight decay."""
     draw = torch.Generator().manual_seed(0)
-    model, lr = nn.Sequential(nn.Linear(5, 7), nn.LayerNorm(7), nn.ReLU(), nn.Linear(7, 3)).double(), 0.3
+    model = nn.Sequential(nn.Linear(5, 7), nn.LayerNorm(7), nn.ReLU(), nn.Linear(7, 3)).double()
+    lr = 0.3
     x = parameters_to_vector(model.parameters()).detach()
-    buffer, vector = torch.zeros_like(x), optim.decay_vector(model, decay)
+    buffer = torch.zeros_like(x)
+    vector = optim.decay_vector(model, decay)
     matrices, rest = ([p for p in model.parameters() if (p.ndim > 1) == many] for many in (True, False))
     groups = [{"params": matrices, "weight_decay": decay}, {"params": rest, "weight_decay": 0.0}]
     theirs = torch.optim.SGD(groups, lr=lr, momentum=momentum)
     for _ in range(6):
-        inputs, labels = torch.randn(6, 5, generator=draw, dtype=torch.float64), torch.randint(3, (6,), generator=draw)
+        inputs = torch.randn(6, 5, generator=draw, dtype=torch.float64)
+        labels = torch.randint(3, (6,), generator=draw)
         theirs.zero_grad()
         nn.functional.cross_entropy(model(inputs), labels).backward()
         gradient = torch.cat([p.grad.flatten() for p in model.parameters()])
@@ -68,7 +73,8 @@ def test_flat_momentum_sgd_is_torchs(momentum: float, decay: float) -> None:
 def test_momentum_of_a_stack_is_that_of_its_rows() -> None:
     draw = torch.Generator().manual_seed(1)
     buffer, gradient, x = (torch.randn(3, 5, generator=draw) for _ in range(3))
-    decay, rows = torch.rand(5, generator=draw), [row.clone() for row in buffer]
+    decay = torch.rand(5, generator=draw)
+    rows = [row.clone() for row in buffer]
     optim.momentum_(buffer, gradient, x, decay, 0.9)
     for row, g, own in zip(rows, gradient, x, strict=True):
         optim.momentum_(row, g, own, decay, 0.9)
@@ -85,7 +91,8 @@ def test_clipping_is_torchs(longest: float) -> None:
     stack = (
         torch.randn(4, 10, generator=torch.Generator().manual_seed(0)) * torch.tensor([0.1, 1.0, 2.0, 10.0])[:, None]
     )
-    before, theirs = stack.clone(), []
+    before = stack.clone()
+    theirs = []
     for row in stack:
         parameter = nn.Parameter(torch.zeros(10))
         parameter.grad = row.clone()
@@ -110,7 +117,8 @@ def test_a_step_of_all_parameters_is_torchs_own() -> None:
 
     Parameters without a gradient do not change and get no momentum buffer.
     """
-    mine, theirs = (torch.nn.Linear(5, 3), torch.nn.Linear(5, 3))
+    mine = torch.nn.Linear(5, 3)
+    theirs = torch.nn.Linear(5, 3)
     theirs.load_state_dict(mine.state_dict())
     torchs = torch.optim.SGD(theirs.parameters(), 0.1, momentum=0.9, weight_decay=0.01)
     buffers: dict[str, torch.Tensor] = {}

@@ -65,7 +65,9 @@ def test_calls(release: str) -> None:
 @pytest.mark.parametrize("release", RELEASES)
 def test_commands_and_targets(release: str) -> None:
     """Every command still has its options, and every target of the workflow and key of `--config` still exists."""
-    then, commands, workflow = RELEASES[release], surface.commands(), surface.workflow(ROOT)
+    then = RELEASES[release]
+    commands = surface.commands()
+    workflow = surface.workflow(ROOT)
     lost = {name: {*options} - {*commands.get(name, ())} for name, options in then["commands"].items()}
     assert not {name: options for name, options in lost.items() if options}
     assert not {*then["targets"]} - {*workflow["targets"]}
@@ -79,7 +81,8 @@ def test_estimate_by_names() -> None:
     """
     torch.manual_seed(0)
     blocks = [torch.nn.Linear(4, 4), torch.nn.Linear(4, 4)]
-    heads, batch = [torch.nn.Linear(4, 3), torch.nn.Linear(4, 3)], (torch.randn(5, 4), torch.arange(5) % 3)
+    heads = [torch.nn.Linear(4, 3), torch.nn.Linear(4, 3)]
+    batch = (torch.randn(5, 4), torch.arange(5) % 3)
     old = estimate(blocks, heads, *batch, target="global", guess="local", space="weight", chunk=8)
     new = estimate(blocks, heads, *batch, Method("global", "local", "weight", averaged=False))
     assert old.gradients.keys() == new.gradients.keys()

@@ -135,7 +135,8 @@ def plan(arguments: argparse.Namespace) -> None:
     for run in described["runs"]:
         cost = f"{run['gradients']:>9} gradients {human_time(run['seconds']):>8} {run['memory_mb']:>7} MB"
         print(f"  {run['id']:<60} {cost}")
-    total, on_gpu = described["total"], any(text.startswith("device=cuda") for text in arguments.runtime)
+    total = described["total"]
+    on_gpu = any(text.startswith("device=cuda") for text in arguments.runtime)
     cost = f"about {human_time(total['seconds'])} on one {'GPU' if on_gpu else 'core'} (to a factor of two)"
     print(f"{total['items']} items, {total['runs']} runs, {total['gradients']} gradients, {cost}")
 

@@ -14,7 +14,9 @@ class SettingError(ValueError):
     """An invalid setting. The message names the setting and its value, and says what would be valid."""
 
     def __init__(self, setting: str, value: object, right: str) -> None:
-        self.setting, self.value, self.right = setting, value, right
+        self.setting = setting
+        self.value = value
+        self.right = right
         super().__init__(f"{setting} = {value!r}: {right}")
 
     def __reduce__(self) -> tuple:

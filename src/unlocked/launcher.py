@@ -25,7 +25,8 @@ def set_rank_variables() -> ProcessRank | None:
     """
     env = os.environ
     if int(env.get("SLURM_STEP_NUM_TASKS", 1)) > 1:
-        job, step = int(env["SLURM_JOB_ID"]), int(env.get("SLURM_STEP_ID", 0))
+        job = int(env["SLURM_JOB_ID"])
+        step = int(env.get("SLURM_STEP_ID", 0))
         env.setdefault("MASTER_ADDR", first_node(env["SLURM_STEP_NODELIST"]))
         env.setdefault("MASTER_PORT", str(20000 + (job + 1009 * step) % 20000))
         env.setdefault("RANK", env["SLURM_PROCID"])

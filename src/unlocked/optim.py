@@ -49,9 +49,13 @@ class Sgd:
 
 @torch.no_grad()
 def step_(
-    parameters: dict[str, Tensor], gradients: dict[str, Tensor], buffers: dict[str, Tensor], lr: float,
-    momentum: float, decay: float,
-) -> None:  # fmt: skip
+    parameters: dict[str, Tensor],
+    gradients: dict[str, Tensor],
+    buffers: dict[str, Tensor],
+    lr: float,
+    momentum: float,
+    decay: float,
+) -> None:
     """Take the same step as `torch.optim.SGD` for all `parameters`, in place. Missing `buffers` are created.
 
     Creating a `torch.optim.SGD` would import torch's compiler, which takes longer than a short run.

@@ -207,7 +207,8 @@ def _spec(field: dataclasses.Field[Any], hint: Any) -> Spec:
         [hint] = [part for part in typing.get_args(hint) if part is not type(None)]
         optional = True
     if typing.get_origin(hint) is tuple:
-        hint, many = typing.get_args(hint)[0], True
+        hint = typing.get_args(hint)[0]
+        many = True
     if typing.get_origin(hint) is dict:  # its entries are not checked here
         hint = dict
     return Spec(field.name, hint, optional, many, field.default, field.metadata.get("rule", Rule()))

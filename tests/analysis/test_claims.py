@@ -54,8 +54,10 @@ def frames(*ran: Ran) -> Frames:
     runs = [{"status": one.status, "diverged": one.status == "diverged", **one.final} for one in there]
     history = [
         (one.run.id, k, float(k), float(k), 0.0, metric, index, value)
-        for one in there for (metric, index), values in one.series.items() for k, value in enumerate(values)
-    ]  # fmt: skip
+        for one in there
+        for (metric, index), values in one.series.items()
+        for k, value in enumerate(values)
+    ]
     ids = pd.Index([one.run.id for one in there], dtype=str)
     return Frames(pd.DataFrame(runs, index=ids), pd.DataFrame(history, columns=["run", *HISTORY]).astype(HISTORY))
 
@@ -109,7 +111,8 @@ def losses(values: list[float], **settings: Any) -> list[Ran]:
     return [make({("train_loss", -1): values}, seed=seed, **settings) for seed in (0, 1)]
 
 
-ACID, BASELINE = {"method": "acid"}, {"method": "baseline"}
+ACID = {"method": "acid"}
+BASELINE = {"method": "baseline"}
 OF_ACID: dict[str, Any] = {"measure": "consensus_distance", "of": ACID, "to": BASELINE}
 PART = Part(says="distance", statistic="ratio", arguments=OF_ACID, below=1.0)
 TIMES: dict[str, Any] = {"measure": "time_to_loss", "of": {"method": "allreduce"}, "to": BASELINE}
@@ -163,58 +166,89 @@ def probed() -> list[Ran]:
 Case = tuple[str, Callable[[], list[Ran]], dict[str, Any], float]
 EFFECTS: dict[str, Case] = {
     "within a run: the geometric mean over blocks, of the last evaluation alone": (
-        "ratio", within,
+        "ratio",
+        within,
         {"of": {}, "to": {}, "measure": "error_random_activity", "against": "error_random_weight"},
         math.sqrt(0.5 * 0.25),
     ),
     "two measures of a run: the difference of the means over blocks, of the last evaluation alone": (
-        "difference", aligned,
-        {"measure": "alignment_local_weight", "against": "alignment_ntk_weight", "of": {}, "to": {}}, 0.45,
+        "difference",
+        aligned,
+        {"measure": "alignment_local_weight", "against": "alignment_ntk_weight", "of": {}, "to": {}},
+        0.45,
     ),
     "cosines: the mean over blocks and the second half": (
-        "difference", cosines, {"measure": "cosine", "of": {"guess": "local"}, "to": {"guess": "ntk"}}, 0.45,
+        "difference",
+        cosines,
+        {"measure": "cosine", "of": {"guess": "local"}, "to": {"guess": "ntk"}},
+        0.45,
     ),
     "a slope is an exponent, here -1/2 and -1/4": (
-        "ratio_slope", lambda: [one for n in (4, 16, 64) for one in pairs((1, n**-0.5), (1, n**-0.25), workers=n)],
-        OF_ACID | {"along": "workers"}, -0.375,
+        "ratio_slope",
+        lambda: [one for n in (4, 16, 64) for one in pairs((1, n**-0.5), (1, n**-0.25), workers=n)],
+        OF_ACID | {"along": "workers"},
+        -0.375,
     ),
     "rank correlation: all pairs in order, minus five of six and one not": (
-        "rank_correlation", ranked,
-        {"measure": "test_accuracy", "minus": "worker_test_accuracy", "to": "test_loss",
-         "runs": [{"workers": n} for n in (4, 8, 16, 32)]}, 1 - 4 / 6,
+        "rank_correlation",
+        ranked,
+        {
+            "measure": "test_accuracy",
+            "minus": "worker_test_accuracy",
+            "to": "test_loss",
+            "runs": [{"workers": n} for n in (4, 8, 16, 32)],
+        },
+        1 - 4 / 6,
     ),
     "rank correlation: all pairs in order": (
-        "rank_correlation", ranked,
-        {"measure": "test_accuracy", "to": "test_loss", "runs": [{"workers": n} for n in (4, 8, 16, 32)]}, 1.0,
+        "rank_correlation",
+        ranked,
+        {"measure": "test_accuracy", "to": "test_loss", "runs": [{"workers": n} for n in (4, 8, 16, 32)]},
+        1.0,
     ),
     "times to 2 % above the higher of the two lowest losses, interpolated": (
         "ratio",
         lambda: losses([3.0, 1.8, 1.0, 0.2], **BASELINE) + losses([3.0, 2.5, 2.0, 1.5, 1.0], method="allreduce"),
-        TIMES, (3 + 0.48 / 0.5) / (1 + 0.78 / 0.8),
+        TIMES,
+        (3 + 0.48 / 0.5) / (1 + 0.78 / 0.8),
     ),
     "the mean difference over pairs that agree in the number of workers": (
-        "mean_difference", by_workers, {"measure": "test_accuracy", "of": ACID, "to": BASELINE, "over": ["workers"]},
+        "mean_difference",
+        by_workers,
+        {"measure": "test_accuracy", "of": ACID, "to": BASELINE, "over": ["workers"]},
         (10 + 40) / 2,
     ),
     "the geometric mean of the ratios of such pairs": (
-        "mean_ratio", by_workers, {"measure": "test_accuracy", "of": ACID, "to": BASELINE, "over": ["workers"]},
+        "mean_ratio",
+        by_workers,
+        {"measure": "test_accuracy", "of": ACID, "to": BASELINE, "over": ["workers"]},
         math.sqrt(1.25 * 3),
     ),
     "the largest against the smallest value of a setting, method by method": (
-        "mean_difference", by_workers, {"measure": "test_accuracy", "along": "workers", "over": ["method"]},
+        "mean_difference",
+        by_workers,
+        {"measure": "test_accuracy", "along": "workers", "over": ["method"]},
         (10 - 20) / 2,
     ),
     "the last block minus the first, in the second half": (
-        "level", cosines, {"measure": "cosine_rise", "of": {"guess": "local"}}, 0.1,
+        "level",
+        cosines,
+        {"measure": "cosine_rise", "of": {"guess": "local"}},
+        0.1,
     ),
     "the probes' last loss, on the last block divided by the first": (
-        "level", probed, {"measure": "probe_loss_growth", "of": {}}, 1.75,
+        "level",
+        probed,
+        {"measure": "probe_loss_growth", "of": {}},
+        1.75,
     ),
     "a ratio of times that grows from two to eight by a straggler": (
-        "ratio_growth", stragglers,
-        TIMES | {"before": {"clock.slow_workers": 0}, "after": {"clock.slow_workers": 1}}, 4.0,
+        "ratio_growth",
+        stragglers,
+        TIMES | {"before": {"clock.slow_workers": 0}, "after": {"clock.slow_workers": 1}},
+        4.0,
     ),
-}  # fmt: skip
+}
 
 
 @pytest.mark.parametrize("case", EFFECTS)
@@ -259,7 +293,8 @@ def test_the_time_of_all_reduce_is_that_of_the_slowest_gradient_and_of_what_does
 def test_a_slow_worker_makes_pairings_uneven() -> None:
     """A worker with a tenth of the gradients has about a tenth of the averagings, which multiplies χ₁."""
     fixed = {"graph": "complete", "workers": 6, "gradients": 300, "seeds": 3}
-    even, slowed = {"law": "gamma"}, {"law": "gamma", "slow_workers": 1, "slow_factor": 10}
+    even = {"law": "gamma"}
+    slowed = {"law": "gamma", "slow_workers": 1, "slow_factor": 10}
     assert 1 <= effect("pairing_unevenness", [], quantity="chi1", clock=even, **fixed).value < 1.25
     assert effect("pairing_unevenness", [], quantity="chi1", clock=slowed, **fixed).value > 5
     assert effect("pairing_unevenness", [], quantity="spread", clock=slowed, **fixed).value > 5
@@ -292,7 +327,8 @@ def test_one_diverged_run_loses_all_pairs_of_its_seed() -> None:
 def test_runs_are_named_when_they_are_missing() -> None:
     """The message names each missing run once. No effect is computed from the complete seeds alone."""
     runs = pairs((1.0, 0.5), (1.0, 0.5), (1.0, 0.5))
-    runs[1], runs[2] = replace(runs[1], status=None), replace(runs[2], status=None)
+    runs[1] = replace(runs[1], status=None)
+    runs[2] = replace(runs[2], status=None)
     with pytest.raises(NotRun) as caught:
         effect("ratio", runs, **OF_ACID)
     assert str(caught.value) == f"{runs[1].run.id} has no record, and 1 more"
@@ -328,8 +364,10 @@ def test_divergence_is_evidence_against_the_method(method: str, count: int, verd
 
 
 def test_a_run_that_diverged_never_comes_to_a_loss() -> None:
-    slow, fast = losses([3.0, 2.0, 1.0], method="allreduce")[0], losses([3.0, 1.0, 0.2], **BASELINE)[0]
-    lost_slow, lost_fast = replace(slow, status="diverged"), replace(fast, status="diverged")
+    slow = losses([3.0, 2.0, 1.0], method="allreduce")[0]
+    fast = losses([3.0, 1.0, 0.2], **BASELINE)[0]
+    lost_slow = replace(slow, status="diverged")
+    lost_fast = replace(fast, status="diverged")
     assert statistics.ratio(evidence(lost_slow, fast), **TIMES) == math.inf
     assert statistics.ratio(evidence(slow, lost_fast), **TIMES) == 0
     assert math.isnan(statistics.ratio(evidence(lost_slow, lost_fast), **TIMES))
@@ -354,9 +392,11 @@ SHARES = ((0.9, 0.916), (0.8, 0.814), (0.85, 0.867))
 
 @pytest.mark.parametrize(
     ("name", "metric", "pairs_", "tested"),
-    [("ratio", "test_loss", RATIOS, [math.log(b / a) for a, b in RATIOS]),
-     ("difference", "test_accuracy", SHARES, [1.6, 1.4, 1.7])],
-)  # fmt: skip
+    [
+        ("ratio", "test_loss", RATIOS, [math.log(b / a) for a, b in RATIOS]),
+        ("difference", "test_accuracy", SHARES, [1.6, 1.4, 1.7]),
+    ],
+)
 def test_effects_are_paired_by_seed_and_tested_as_by_scipy(name: str, metric: str, pairs_: Any, tested: Any) -> None:
     """Ratios are tested on their logarithms, accuracies in percentage points.
 
@@ -398,8 +438,10 @@ def test_power_is_the_share_of_experiments_that_find_the_effect() -> None:
     assert inference.seeds_for(0.001, 10.0) is None
     assert inference.power(inference.detectable(1.2, 8), 1.2, 8) == pytest.approx(inference.POWER)
     centred = draws - 1.0
-    within = [scipy.stats.ttest_1samp(centred + 2 * side, 0.0, axis=1, alternative=word).pvalue < inference.LEVEL
-              for side, word in ((1, "greater"), (-1, "less"))]  # fmt: skip
+    within = [
+        scipy.stats.ttest_1samp(centred + 2 * side, 0.0, axis=1, alternative=word).pvalue < inference.LEVEL
+        for side, word in ((1, "greater"), (-1, "less"))
+    ]
     assert inference.power_of_equivalence(2.0, 1.2, 8) == pytest.approx((within[0] & within[1]).mean(), abs=0.02)
 
 
@@ -447,7 +489,8 @@ def test_a_scale_with_other_nets_has_verdicts_all_the_same() -> None:
     assert "not run" not in {*claims.table(plan.claims, frames()).query("id == 'A6'")["verdict"]}
 
 
-BELOW, ABOVE = {"margin": 0.1}, {"below": None, "above": 1.0}
+BELOW = {"margin": 0.1}
+ABOVE = {"below": None, "above": 1.0}
 BETWEEN = {"below": None, "between": (0.8, 1.25)}
 
 
@@ -599,10 +642,34 @@ def test_rows_have_the_columns_that_others_read(tmp_path: Path) -> None:
     claim = Claim("A9", entry, parts, {one.run.id: one.run for one in runs})
     rows = claims.table({"A9": claim}, frames(*runs, *pairs((1.0, 9.0), workers=16)))
     assert list(rows) == [
-        "id", "paper", "kind", "part", "claim", "source", "statistic", "conditions", "effect", "low", "high", "n",
-        "threshold", "p", "verdict", "reason", "claim_verdict", "unit", "limit", "caveat", "printed_effect",
-        "printed_pairs", "printed_hold", "printed_verdict", "printed_note", "printed_refusal", "claim_printed_verdict",
-    ]  # fmt: skip
+        "id",
+        "paper",
+        "kind",
+        "part",
+        "claim",
+        "source",
+        "statistic",
+        "conditions",
+        "effect",
+        "low",
+        "high",
+        "n",
+        "threshold",
+        "p",
+        "verdict",
+        "reason",
+        "claim_verdict",
+        "unit",
+        "limit",
+        "caveat",
+        "printed_effect",
+        "printed_pairs",
+        "printed_hold",
+        "printed_verdict",
+        "printed_note",
+        "printed_refusal",
+        "claim_printed_verdict",
+    ]
     assert list(rows["part"]) == ["ratio", "rise"]
     assert set(rows["claim_verdict"]) == {claims.combine_verdicts(rows["verdict"])}
     assert set(rows["conditions"]) == {"On the ring. Settings: workers 64; optim.lr 0.02."}
@@ -673,7 +740,8 @@ def test_every_part_finds_its_runs(quick: Plan, verdicts: pd.DataFrame) -> None:
 def test_the_items_show_every_part(quick: Plan, verdicts: pd.DataFrame, tmp_path: Path) -> None:
     """The table has all claims, the papers' first, with parts, sources and conditions; the figure a part of each."""
     context = replace(context_of(quick.item("claims_verdicts"), quick, tmp_path), numbers=verdicts)
-    table, figure = verdict_items.verdicts(context), verdict_items.effects(context)
+    table = verdict_items.verdicts(context)
+    figure = verdict_items.effects(context)
     assert table.published == (False,) * 6 + (True,)
     assert len(table.rows) == len(quick.claims) + len(table.numbers)
     assert [note.split(":")[0] for note in table.notes] == sorted(

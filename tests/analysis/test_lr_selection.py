@@ -57,8 +57,13 @@ def test_a_run_belongs_to_the_first_cell_that_fits() -> None:
     assert not any(cell.has({"model.name": "resnet18", "method": "baseline"}) for cell in cells)
     assert (cells[0].rates, cells[2].rates) == ((0.01, 0.1), (0.1, 0.5))
     assert next(cells[0].points([7])) == {
-        "model.name": "conv", "optim.epochs": 2.0, "method": "baseline", "rate": 2.0, "optim.lr": 0.01, "seed": 7,
-    }  # fmt: skip
+        "model.name": "conv",
+        "optim.epochs": 2.0,
+        "method": "baseline",
+        "rate": 2.0,
+        "optim.lr": 0.01,
+        "seed": 7,
+    }
 
 
 def test_what_was_tried_beyond_the_grid_belongs_to_it() -> None:
@@ -73,8 +78,11 @@ def test_a_grid_is_planned_in_every_regime() -> None:
     """Values of the grid override those of the training setup."""
     points = list(Need({"workers": [2, 4], "optim.epochs": 1}, regimes=("conv", "mlp")).points([0], OWN))
     assert [(point["model.name"], point["workers"]) for point in points] == [
-        ("conv", 2), ("conv", 4), ("mlp", 2), ("mlp", 4),
-    ]  # fmt: skip
+        ("conv", 2),
+        ("conv", 4),
+        ("mlp", 2),
+        ("mlp", 4),
+    ]
     assert {point["optim.epochs"] for point in points} == {1}
 
 
@@ -100,8 +108,10 @@ def choose(*accuracies: tuple[float | None, float | None]) -> dict[str, Any]:
 def test_the_best_mean_is_chosen() -> None:
     """One good seed is not enough, and a rate at which any run diverged is excluded."""
     assert choose((0.5, 0.6), (0.7, 0.7), (0.9, 0.4)) == {
-        "lr": 0.1, "settled": True, "grid": {0.01: 55.0, 0.1: 70.0, 1.0: 65.0},
-    }  # fmt: skip
+        "lr": 0.1,
+        "settled": True,
+        "grid": {0.01: 55.0, 0.1: 70.0, 1.0: 65.0},
+    }
     lost = choose((0.5, 0.6), (0.7, 0.7), (0.9, math.nan))
     assert (lost["lr"], lost["settled"], lost["grid"][1.0]) == (0.1, True, "diverged")
 
@@ -133,7 +143,8 @@ def test_what_is_missing_leaves_it_open() -> None:
 
 def test_what_was_settled_stays_without_its_runs() -> None:
     """A choice is kept if only some of its runs are recorded, as on another disk, and made again if all are."""
-    names, accuracies = ["a", "b", "c"], {"a": 0.5, "b": 0.9, "c": 0.6}
+    names = ["a", "b", "c"]
+    accuracies = {"a": 0.5, "b": 0.9, "c": 0.6}
     known = choosing.choose_rate(Cell("cell", {}, {}, (0.01, 0.1, 1.0), None), names, frames(accuracies))
     cell = Cell("cell", {}, {}, (0.01, 0.1, 1.0), build(Choice, known))
     assert choosing.renew_choice(cell, names, frames({"a": 0.5})) == known

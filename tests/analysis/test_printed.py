@@ -138,7 +138,8 @@ def test_shipped_verdicts_are_those_of_todays_claims(scale, plan):
     for claim in sources.plan.claims.values():
         evidence = Evidence.of(claim.runs, Frames(finals, pd.DataFrame({"run": []})))
         for name, part in claim.parts.items():
-            row, found = shipped.loc[claim.id, name], judge(part, claim.cells)
+            row = shipped.loc[claim.id, name]
+            found = judge(part, claim.cells)
             assert (row["threshold"], row["printed_verdict"]) == (claims.threshold(part), found.verdict)
             assert row["printed_effect"] == pytest.approx(found.effect, rel=1e-5, nan_ok=True)
             if len(claim.runs) <= 60 and part.arguments.get("measure") in finals:  # more runs take too long

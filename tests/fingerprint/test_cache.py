@@ -22,7 +22,8 @@ def asked(answers, question):
 
 def test_the_next_process_knows(folder):
     """The cache combines the answers of several processes; an edit of the code discards them and their file."""
-    first, second = Answers(folder), Answers(folder)
+    first = Answers(folder)
+    second = Answers(folder)
     assert asked(first, "one") == (3, True)
     assert asked(first, "one") == (3, False)
     assert asked(second, "other") == (5, True)

@@ -76,7 +76,8 @@ def test_what_a_training_executes_is_behind_its_fingerprint(paper, settings):
         training.measure(training.spans)
 
     pkgutil.resolve_name(run.trainer)  # import the trainer now, as code that runs at import does not count
-    code, behind = fingerprint.here(), run.code_behind
+    code = fingerprint.here()
+    behind = run.code_behind
     pieces = {label: piece for entry in run.entries for label, piece in code.behind(entry, *behind.values()).items()}
     reached = {".".join(place) for piece in pieces.values() for place in piece.places}
     registered = {label.rpartition(".")[2] for label in pieces}

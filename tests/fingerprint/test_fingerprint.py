@@ -126,7 +126,8 @@ def test_code_that_moves_is_the_same(before, package):
     """Moving a function to another module, and importing it from there, changes no fingerprint."""
     path = package / "gossip/momentum.py"
     text = path.read_text()
-    start, end = text.index("def add_("), text.index("def average_(")
+    start = text.index("def add_(")
+    end = text.index("def average_(")
     (package / "gossip/adding.py").write_text("from typing import Any\n\n\n" + text[start:end])
     path.write_text(text[:start] + text[end:].replace("add_(", "adding.add_(") + "\n")
     path.write_text(
@@ -140,7 +141,8 @@ def test_code_that_moves_is_the_same(before, package):
 def test_code_known_to_give_the_same_results_counts_as_the_earlier_one(monkeypatch):
     run = RUNS["momentum"]
     found = fingerprint.parts(*run.entries, **run.code_behind)
-    new, first = found[run.trainer], "0" * 16
+    new = found[run.trainer]
+    first = "0" * 16
     known = fingerprint.same_results() | {new: "1" * 16, "1" * 16: first}
     monkeypatch.setattr(fingerprint, "same_results", lambda: known)
     assert fingerprint.parts(*run.entries, **run.code_behind) == found | {run.trainer: first}
@@ -151,7 +153,8 @@ def test_a_record_outlives_a_declaration(monkeypatch):
 
     The declaration changes the fingerprint of today's code, but not the one in the record.
     """
-    run, declared = Acid(seed=7), fingerprint.same_results()
+    run = Acid(seed=7)
+    declared = fingerprint.same_results()
     made = {"code": run.code, "commit": "then"}
     part = fingerprint.parts(*run.entries, **run.code_behind)[run.trainer]
     monkeypatch.setattr(history, "code_at", lambda commit: fingerprint.here() if commit == "then" else None)

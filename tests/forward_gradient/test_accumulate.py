@@ -82,7 +82,8 @@ def double(parameter: Tensor) -> None:
 def test_hooks_see_the_gradient_that_arrives_and_no_other(space: str) -> None:
     net, inputs, labels = a_net(Method("global", "local", space))
     net.backward(inputs, labels)
-    once, seen = gradients(net), []
+    once = gradients(net)
+    seen = []
     for parameter in net.parameters():
         parameter.register_hook(lambda gradient: seen.append(gradient) or gradient / 4)
         parameter.register_post_accumulate_grad_hook(double)
@@ -116,7 +117,8 @@ def test_every_gradient_has_memory_of_its_own() -> None:
 def test_under_autocast_blocks_run_in_bfloat16(method: Method) -> None:
     net, inputs, labels = a_net(method)
     net.float().backward(inputs.float(), labels)
-    exact, seen = gradients(net), []
+    exact = gradients(net)
+    seen = []
     net.blocks[0].register_forward_hook(lambda _, __, outputs: seen.append(outputs.dtype))
     with torch.autocast("cpu", torch.bfloat16):
         net.backward(inputs.float(), labels)

@@ -29,7 +29,8 @@ def test_every_cell(norm: str, space: str, averaged: bool, target: str, guess: s
 @pytest.mark.parametrize(("space", "averaged"), SPACES)
 def test_other_settings(space: str, averaged: bool) -> None:
     """The estimators also agree with several tangents, separate nets for the guess, and another normalisation."""
-    net, other = small_net(samples=3), small_net(kind="linear")
+    net = small_net(samples=3)
+    other = small_net(kind="linear")
     several = {"averaged": averaged, "tangents": 2, "distribution": "rademacher", "normalise": True}
     found = assert_as_reference(net, Method("local", "random", space, **several))
     places = {f"blocks.{name}" for name, _ in net.blocks[:-1].named_parameters()}
@@ -46,7 +47,9 @@ class Token(nn.Module):
 
     def __init__(self, width: int) -> None:
         super().__init__()
-        self.norm, self.mix, self.out = nn.LayerNorm(width), nn.Linear(width, width), nn.Linear(width, width)
+        self.norm = nn.LayerNorm(width)
+        self.mix = nn.Linear(width, width)
+        self.out = nn.Linear(width, width)
         self.scale = nn.Parameter(torch.full((width,), 0.5))
 
     def forward(self, inputs: Tensor) -> Tensor:

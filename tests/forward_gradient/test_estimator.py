@@ -73,7 +73,8 @@ def test_random_guesses_are_unbiased(space: str, averaged: bool, distribution: s
 @pytest.mark.parametrize("mode", ["projection", "forward_mode"])
 def test_nothing_changes_unless_statistics_are_asked_for(mode: str) -> None:
     net = small_net()
-    before, kept = net.state(), torch.get_rng_state()
+    before = net.state()
+    kept = torch.get_rng_state()
     for target, guess, where in itertools.product(("global", "local"), ("local", "random"), SPACES):
         net.estimate(target, guess, *where, mode=mode, generator=generator())
     assert torch.equal(torch.get_rng_state(), kept)

@@ -89,7 +89,8 @@ def test_one_pass_is_taken_where_samples_do_not_interact(
     monkeypatch.setattr(
         forward_mode, "vmap", lambda *a, chunk_size: apart.append(chunk_size) or vmap(*a, chunk_size=chunk_size)
     )
-    net, other = small_net("batch"), small_net("group")
+    net = small_net("batch")
+    other = small_net("group")
     net.estimate("global", "local", update_statistics=True)
     for case, training in ((net, True), (net, False), (other, True)):
         case.whole().train(training)
@@ -181,7 +182,8 @@ def test_a_convolution_moves_as_torch_says(
     sizes: tuple[int, ...], moving: tuple[int, ...], options: dict[str, Any]
 ) -> None:
     """The derivatives along inputs, kernel and bias are correct, without convolutions of tangents that are zero."""
-    name, kernel = f"conv{len(sizes)}d", [2] * len(sizes)
+    name = f"conv{len(sizes)}d"
+    kernel = [2] * len(sizes)
     shapes = ((3, 4, *sizes), (6, 4 // options.get("groups", 1), *kernel), (6,))
     values = [torch.randn(one, generator=generator(0), dtype=torch.float64) for one in shapes]
 
@@ -200,7 +202,8 @@ def test_other_batch_norms_are_torch_s_own() -> None:
         nn.BatchNorm2d(3),
         nn.BatchNorm2d(3).eval(),
     ):
-        own, other = copy.deepcopy(layer.double()), copy.deepcopy(layer.double())
+        own = copy.deepcopy(layer.double())
+        other = copy.deepcopy(layer.double())
         with FewPasses():
             found = own(images)
         torch.testing.assert_close(found, other(images))

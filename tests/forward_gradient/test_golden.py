@@ -48,7 +48,8 @@ def test_alignment_measures(golden: dict) -> None:
         "target_norm": "target_norm",
         "guess_norm": "guess_norm",
     }
-    target, guess = tensor(case["target"]), tensor(case["guess"])
+    target = tensor(case["target"])
+    guess = tensor(case["guess"])
     rows = measures.compare(target, guess)
     summed = measures.compare(target.sum(0, keepdim=True), guess.sum(0, keepdim=True))
     for name, theirs in names.items():

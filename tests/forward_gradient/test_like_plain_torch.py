@@ -430,7 +430,8 @@ def test_checkpoints_change_no_estimate_and_no_measure(method, reentrant):
     for use in (lambda x, inner: inner(x), lambda x, inner: checkpoint(inner, x, use_reentrant=reentrant)):
         seed(0)
         layers = [Around(use, nn.Sequential(nn.Linear(4, 4), nn.BatchNorm1d(4), nn.Dropout(0.2))) for _ in range(3)]
-        inputs, labels = batches(torch.float32)[0][:, 0], torch.arange(6) % 3
+        inputs = batches(torch.float32)[0][:, 0]
+        labels = torch.arange(6) % 3
         net = wrapped(nn.Sequential(*layers, nn.Linear(4, 3)), [1, 2, 3], inputs, method)
         measures = net.measure(inputs, labels)
         net.backward(inputs, labels)
@@ -458,7 +459,9 @@ def test_what_the_loss_does_not_depend_on_has_no_estimate(guess, space, averaged
     ids=str,
 )
 def test_estimates_in_half_precision_are_near_those_in_float32(dtype, options):
-    model, labels, found = generated(), torch.arange(6) % 3, []
+    model = generated()
+    labels = torch.arange(6) % 3
+    found = []
     for own in (torch.float32, dtype):
         inputs = batches(own)[0]
         net = wrapped(copy.deepcopy(model).to(own), CUTS, inputs, Method("global", "local", **options))

@@ -47,7 +47,8 @@ def test_frozen_blocks_have_nothing_to_measure() -> None:
 
 
 def test_zero_vectors_give_a_zero_cosine_and_no_ratio() -> None:
-    target, guess = torch.zeros(2, 3), torch.ones(2, 3)
+    target = torch.zeros(2, 3)
+    guess = torch.ones(2, 3)
     found = measures.compare(target, guess)
     assert torch.equal(found["cosine"], torch.zeros(2))
     assert found["norm_ratio"].isnan().all()

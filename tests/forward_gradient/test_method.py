@@ -15,9 +15,7 @@ from unlocked.forward_gradient import Guess, Method, Target, guesses, targets
 SIGN = Guess("sign_local", "sign of local", "#E69F00", "head", lambda gradient: gradient.sign(), trains_heads=True)
 CLIPPED = Guess("clipped", "clipped noise", "#E69F00", "noise", lambda noise: noise.clamp(-1, 1), normalised=False)
 SIGN_TARGET = Guess("sign_target", "sign of target", "#E69F00", "target", lambda gradient: gradient.sign())
-BOTH = Target(
-    "both", "both", "#000000", function=lambda whole, own: (whole + own) / 2, uses_net=True, uses_heads=True
-)  # fmt: skip
+BOTH = Target("both", "both", "#000000", function=lambda whole, own: (whole + own) / 2, uses_net=True, uses_heads=True)
 
 
 @pytest.mark.parametrize(
@@ -152,7 +150,9 @@ def test_noise_has_unit_covariance(distribution: str) -> None:
 
 
 def test_redrawn_auxiliaries_come_from_their_seed_and_leave_the_classifier() -> None:
-    net, kept, states = small_net(), torch.get_rng_state(), []
+    net = small_net()
+    kept = torch.get_rng_state()
+    states = []
     for step in (1, 2, 1):
         guesses.redraw_(net.auxiliaries, 5, "step", step)
         states.append(net.state())

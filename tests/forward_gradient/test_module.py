@@ -46,7 +46,8 @@ def test_backward_fills_the_gradients_of_what_is_estimated(loss: object) -> None
 @pytest.mark.parametrize("guess", ["local", "random", "ntk"])
 def test_measures_are_those_of_the_estimate_that_follows(guess: str) -> None:
     net, inputs, labels = module(Method("global", guess))
-    before, weights = torch.get_rng_state(), [parameter.clone() for parameter in net.parameters()]
+    before = torch.get_rng_state()
+    weights = [parameter.clone() for parameter in net.parameters()]
     measured = net.measure(inputs, labels)
     assert torch.equal(torch.get_rng_state(), before)
     assert all(map(torch.equal, net.parameters(), weights))
@@ -119,7 +120,8 @@ def test_a_head_that_cannot_be_drawn_anew_is_said() -> None:
         def forward(self, inputs: Tensor) -> Tensor:
             return inputs @ self.weight
 
-    blocks, auxiliaries = [nn.Linear(4, 4), nn.Linear(4, 4)], [Head(), nn.Linear(4, 3)]
+    blocks = [nn.Linear(4, 4), nn.Linear(4, 4)]
+    auxiliaries = [Head(), nn.Linear(4, 3)]
     with pytest.warns(UserWarning, match=r"Head keeps its parameters .* no method reset_parameters\(\)"):
         ForwardGradient(blocks, auxiliaries, Method("global", "ntk"))
 
@@ -193,7 +195,8 @@ def chain() -> nn.Sequential:
 
 
 def test_the_parts_of_a_chain_compute_what_it_computes() -> None:
-    model, inputs = chain(), torch.randn(2, 6)
+    model = chain()
+    inputs = torch.randn(2, 6)
     blocks, classifier = split(model, at=[2, 4])
     assert len(blocks) == 2
     assert torch.equal(classifier(blocks[1](blocks[0](inputs))), model(inputs))
@@ -202,7 +205,8 @@ def test_the_parts_of_a_chain_compute_what_it_computes() -> None:
 
 def test_a_module_that_stands_in_a_chain_twice_is_in_both_places() -> None:
     """The chain is cut by position, even if its modules have names."""
-    act, inputs = nn.ReLU(), normal(3, 6)
+    act = nn.ReLU()
+    inputs = normal(3, 6)
     layers = {"one": nn.Linear(6, 5), "a": act, "two": nn.Linear(5, 4), "b": act, "three": nn.Linear(4, 3)}
     model = nn.Sequential(OrderedDict(layers)).double()
     blocks, classifier = split(model, at=[2, 4])
@@ -259,7 +263,8 @@ def test_what_cannot_be_cut_is_refused_in_one_line(model: nn.Module, at: list[in
 
 @pytest.mark.parametrize("make", [heads.linear, heads.cnn, heads.mlp])
 def test_heads_fit_maps_and_plain_features(make: object) -> None:
-    inputs, shapes = torch.randn(4, 6, 9, 9), [(6, 9, 9)]
+    inputs = torch.randn(4, 6, 9, 9)
+    shapes = [(6, 9, 9)]
     [head] = make(shapes, 5)
     assert head(inputs).shape == (4, 5)
     if make is heads.cnn:
@@ -275,7 +280,8 @@ def test_heads_fit_maps_and_plain_features(make: object) -> None:
 def test_the_snippets_of_the_page_run() -> None:
     """The code of the documentation runs in order. Its last net, which masks padding, also works in forward mode."""
     page = (ROOT / "docs" / "forward_gradient.md").read_text()
-    snippets, names = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL), {}
+    snippets = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    names = {}
     assert len(snippets) == 6
     with mock.patch.dict(guesses.GUESSES), mock.patch.dict(targets.TARGETS):
         for snippet in snippets:

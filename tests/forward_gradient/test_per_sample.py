@@ -43,10 +43,9 @@ def test_convolutions(data: st.DataObject) -> None:
     padding = data.draw(st.tuples(*[st.integers(0, 2)] * 2))
     least = [max(1, d * (k - 1) + 1 - 2 * p) for k, d, p in zip(kernel, dilation, padding, strict=True)]
     size = [data.draw(st.integers(low, low + 6)) for low in least]
-    before, after = groups * data.draw(st.integers(1, 4)), groups * data.draw(st.integers(1, 4))
-    layer = nn.Conv2d(
-        before, after, kernel, stride, padding, dilation, groups, bias=data.draw(st.booleans())
-    )  # fmt: skip
+    before = groups * data.draw(st.integers(1, 4))
+    after = groups * data.draw(st.integers(1, 4))
+    layer = nn.Conv2d(before, after, kernel, stride, padding, dilation, groups, bias=data.draw(st.booleans()))
     assert_as_formed(layer, normal(data.draw(st.integers(1, 5)), before, *size))
 
 
@@ -74,7 +73,8 @@ def test_normalisations(size: tuple[int, int], groups: int, each: int) -> None:
 def test_the_cheaper_way_is_taken(size: int, channels: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Gram products are used if there are few positions. Neither this nor the size of a chunk changes the result."""
     layer = nn.Conv2d(channels, channels, 3, padding=1, bias=False).double()
-    inputs, gradient = normal(4, channels, size, size), normal(4, channels, size, size, seed=1)
+    inputs = normal(4, channels, size, size)
+    gradient = normal(4, channels, size, size, seed=1)
     [use] = contributions(layer, inputs, gradient)["weight"].uses
     assert use.prefers_gram() == (size < channels)
     for prefers in (True, False):

@@ -25,7 +25,8 @@ def loss_of(head, outputs, labels):
 
 def test_the_loss_is_as_defined():
     [head] = heads.predsim([(40, 8, 8)], 3)
-    outputs, labels = normal(5, 40, 8, 8), torch.tensor([0, 1, 2, 0, 0])
+    outputs = normal(5, 40, 8, 8)
+    labels = torch.tensor([0, 1, 2, 0, 0])
     found = loss_of(head.double(), outputs, labels).loss
     kernel, weight, bias = (p.detach() for p in head.parameters())
     scores = nn.functional.avg_pool2d(outputs, (2, 1)).flatten(1) @ weight.T + bias
@@ -55,7 +56,8 @@ def test_forward_mode_on_maps():
 @pytest.mark.parametrize("shape", [(6,), (3, 6), (6, 3, 2), (6, 1, 1), (1, 2, 2)])
 def test_any_shape_with_a_dead_sample_and_soft_or_ignored_labels(shape):
     [head] = heads.predsim([shape], 3)
-    outputs, labels = normal(4, *shape).float(), torch.tensor([0, 1, 2, 1])
+    outputs = normal(4, *shape).float()
+    labels = torch.tensor([0, 1, 2, 1])
     outputs[0] = 0
     found = loss_of(head, outputs, labels)
     assert 0 < found.output_gradient.abs().max() < 100

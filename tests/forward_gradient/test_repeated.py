@@ -42,7 +42,8 @@ NETS = {
 def estimates(blocks: list[nn.Module], shape: tuple[int, ...], method: dict[str, Any]) -> list[Estimate]:
     """Return the estimates of both modes from the same seed."""
     torch.manual_seed(0)
-    inputs, labels = torch.randn(shape, dtype=torch.float64), torch.arange(shape[0]) % 3
+    inputs = torch.randn(shape, dtype=torch.float64)
+    labels = torch.arange(shape[0]) % 3
     given = heads.linear([shape[1:]] * 3, 3)
     net = [one.double() for one in blocks], [one.double() for one in given]
     found = []

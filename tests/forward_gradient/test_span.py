@@ -37,7 +37,8 @@ def test_guesses_that_span_everything_give_backpropagation():
 @pytest.mark.parametrize(("dtype", "error"), [(torch.float64, 1e-9), (torch.float32, 1e-5), (torch.bfloat16, 3e-2)])
 @pytest.mark.parametrize(("samples", "features"), [(32, 20_000), (200, 24)])
 def test_guesses_that_are_dependent_zero_and_of_any_length(dtype, error, samples, features):
-    rows, targets = normal(5, features), normal(samples, features, seed=1)
+    rows = normal(5, features)
+    targets = normal(samples, features, seed=1)
     lengths = torch.logspace(-30, 30, samples, dtype=torch.float64).unsqueeze(1)
     guesses = normal(samples, 5, seed=2) @ rows * lengths
     guesses[1] = rows[0] * 0
@@ -49,7 +50,8 @@ def test_guesses_that_are_dependent_zero_and_of_any_length(dtype, error, samples
 
 
 def test_guesses_that_are_nearly_parallel_or_short_keep_their_directions():
-    rows, targets = normal(3, 5000), normal(3, 5000, seed=1)
+    rows = normal(3, 5000)
+    targets = normal(3, 5000, seed=1)
     guesses = torch.stack([rows[0], rows[0] + 1e-3 * rows[1], 1e-25 * rows[2]])
     right = on_rows(targets, rows)
     assert (span.project(targets.float(), guesses.float()) - right).norm() < 1e-3 * right.norm()
@@ -61,7 +63,8 @@ def test_no_guess_gives_zero_and_a_diverged_one_nan():
 
 
 def test_layout_and_autocast_do_not_matter():
-    targets, guesses = normal(4, 3, 5, 2).float(), normal(4, 3, 5, 2, seed=1).float()
+    targets = normal(4, 3, 5, 2).float()
+    guesses = normal(4, 3, 5, 2, seed=1).float()
     with torch.autocast("cpu", torch.bfloat16):
         found = span.project(targets, guesses.contiguous(memory_format=torch.channels_last))
     assert found.is_contiguous(memory_format=torch.channels_last)

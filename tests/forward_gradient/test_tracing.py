@@ -93,7 +93,9 @@ class Net(nn.Module):
 
     def __init__(self, kind: str) -> None:
         super().__init__()
-        self.first, self.second, self.kind = nn.Linear(3, 3), nn.Linear(3, 3), kind
+        self.first = nn.Linear(3, 3)
+        self.second = nn.Linear(3, 3)
+        self.kind = kind
 
     def forward(self, inputs: Tensor) -> Tensor:
         features = self.first(inputs)

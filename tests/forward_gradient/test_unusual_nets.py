@@ -82,7 +82,10 @@ def doubled(layer: nn.Module) -> nn.Module:
 def test_hooks_that_change_inputs_and_outputs(layer: Callable[[], nn.Module], mode: str) -> None:
     """With a coefficient per sample and tensor, the estimate equals that of a plain loop over samples."""
     inputs, labels = batch()
-    first, last, auxiliary, classifier = layer(), nn.Linear(8, 5), nn.Linear(8, 4), nn.Linear(5, 4)
+    first = layer()
+    last = nn.Linear(8, 5)
+    auxiliary = nn.Linear(8, 4)
+    classifier = nn.Linear(5, 4)
     for own in (one for one in first.modules() if not isinstance(one, nn.Sequential)):
         doubled(own)
     method = Method("global", "local", "weight", averaged=False, mode=mode)
@@ -104,7 +107,9 @@ def test_hooks_that_change_inputs_and_outputs(layer: Callable[[], nn.Module], mo
 
 def test_layers_that_work_in_place() -> None:
     """The estimator and its reference give the same results as without in-place layers."""
-    (inputs, labels), layers, found = batch(), [nn.Linear(6, 8), nn.Linear(8, 8), nn.Linear(8, 4), nn.Linear(8, 4)], []
+    (inputs, labels) = batch()
+    layers = [nn.Linear(6, 8), nn.Linear(8, 8), nn.Linear(8, 4), nn.Linear(8, 4)]
+    found = []
     for inplace in (False, True):
         blocks = [nn.Sequential(layers[0], nn.ReLU(inplace)), layers[1]]
         found += [one(blocks, layers[2:], inputs, labels, PER_SAMPLE) for one in (estimate, reference.estimate)]
@@ -126,7 +131,8 @@ class Around(nn.Module):
 
     def __init__(self, layer: nn.Module, use: Callable[[nn.Module, Tensor], Tensor]) -> None:
         super().__init__()
-        self.layer, self.use = layer, use
+        self.layer = layer
+        self.use = use
 
     def forward(self, inputs: Tensor) -> Tensor:
         return self.use(self.layer, inputs)
@@ -164,7 +170,8 @@ def folded(layer: nn.Module, inputs: Tensor) -> Tensor:
 @pytest.mark.filterwarnings("ignore::FutureWarning")
 def test_refuses_samples_of_what_it_does_not_know(layer: Callable[[], nn.Module], word: str) -> None:
     """A one-line error is raised instead of computing wrong coefficients."""
-    first, labels = layer(), torch.arange(8) % 4
+    first = layer()
+    labels = torch.arange(8) % 4
     inputs = torch.arange(8) if isinstance(first, nn.Embedding) else torch.randn(8, 8)
     with pytest.raises(SettingError, match=word) as refusal:
         estimated(nn.Sequential(first, nn.Tanh(), nn.Linear(8, 8), nn.Linear(8, 4)), [2, 3], PER_SAMPLE, inputs, labels)
@@ -191,7 +198,8 @@ class Centre(nn.Module):
 
 
 def test_asking_for_shapes_changes_nothing() -> None:
-    blocks, (inputs, _) = [nn.Linear(6, 8), Centre(), nn.Linear(8, 8)], batch()
+    blocks = [nn.Linear(6, 8), Centre(), nn.Linear(8, 8)]
+    (inputs, _) = batch()
     drawn = torch.get_rng_state()
     assert heads.shapes(blocks, inputs) == [(8,), (8,)]
     assert not blocks[1].mean.any()
@@ -206,7 +214,8 @@ def test_forward_mode_refuses_a_buffer_that_moves() -> None:
 
 def test_small_guesses_in_float16() -> None:
     """The squares of these guesses are 0 in float16. The projection must still be that of float32."""
-    target, guess = torch.randn(4, 5).half(), 1e-4 * torch.rand(4, 5).half()
+    target = torch.randn(4, 5).half()
+    guess = 1e-4 * torch.rand(4, 5).half()
     for per_sample in (True, False):
         found = projection.project(target, guess, per_sample=per_sample)
         assert found.dtype == torch.float16
@@ -232,8 +241,11 @@ def test_labels_are_what_the_loss_takes(mode: str) -> None:
         one, other, share = labels
         return share * cross_entropy(scores, one) + (1 - share) * cross_entropy(scores, other)
 
-    (inputs, one), blocks, auxiliaries = batch(), [nn.Linear(6, 8), nn.Linear(8, 8)], [nn.Linear(8, 4), nn.Linear(8, 4)]
-    other, method = one.flip(0), Method("global", "local", mode=mode)
+    (inputs, one) = batch()
+    blocks = [nn.Linear(6, 8), nn.Linear(8, 8)]
+    auxiliaries = [nn.Linear(8, 4), nn.Linear(8, 4)]
+    other = one.flip(0)
+    method = Method("global", "local", mode=mode)
     soft = 0.3 * nn.functional.one_hot(one, 4) + 0.7 * nn.functional.one_hot(other, 4)
     found = []
     for loss, labels in ((mixed, (one, other, 0.3)), (cross_entropy, soft)):
@@ -265,8 +277,10 @@ class Tempered(nn.Module):
 
 
 def test_a_loss_with_parameters_learns() -> None:
-    (inputs, labels), loss = batch(), Tempered()
-    blocks, auxiliaries = [nn.Linear(6, 8), nn.Linear(8, 8)], [nn.Linear(8, 4), nn.Linear(8, 4)]
+    (inputs, labels) = batch()
+    loss = Tempered()
+    blocks = [nn.Linear(6, 8), nn.Linear(8, 8)]
+    auxiliaries = [nn.Linear(8, 4), nn.Linear(8, 4)]
     net: Any = ForwardGradient(blocks, auxiliaries, Method("global", "local"), loss)
     net.backward(inputs, labels)
     [expected] = torch.autograd.grad(loss(net(inputs), labels), [loss.inverse])
@@ -278,8 +292,10 @@ def test_a_loss_that_knows_the_net_counts_nothing_twice() -> None:
 
     A module that it does not use has none.
     """
-    (inputs, labels), blocks = batch(), [nn.Linear(6, 8), nn.Linear(8, 8)]
-    loss, classifier = Tempered(), nn.Linear(8, 4)
+    (inputs, labels) = batch()
+    blocks = [nn.Linear(6, 8), nn.Linear(8, 8)]
+    loss = Tempered()
+    classifier = nn.Linear(8, 4)
     loss.parts = nn.ModuleList([*blocks, classifier, unused := nn.Linear(2, 2)])
     net: Any = ForwardGradient(blocks, [nn.Linear(8, 4), classifier], Method("global", "global"), loss)
     net.backward(inputs, labels)

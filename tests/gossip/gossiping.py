@@ -47,7 +47,9 @@ def run(folder: Path, workers: int, task: Task, *arguments: Any, last: int = 0, 
     """
     folder.mkdir(exist_ok=True)
     results: dict[int, Any] = {}
-    ends, processes, deadline = {}, {}, time.monotonic() + seconds
+    ends = {}
+    processes = {}
+    deadline = time.monotonic() + seconds
     for rank in range(workers):
         ends[rank], theirs = CONTEXT.Pipe(duplex=False)
         place = (f"file://{folder}/rendezvous", rank, workers)
@@ -216,7 +218,9 @@ def record(rank: int, lockstep: bool, dtype: torch.dtype, steps: int = 40) -> di
             stack.enter_context(patch)
         model, gossip = begin(0, dtype=dtype, momentum=lockstep, wait=True, strength=4.0, rate=1.0 if lockstep else 4.0)
         stack.enter_context(gossip)
-        start, events, own = gossip._vectors.x.tolist(), gossip._vectors.events, gossip._averaging
+        start = gossip._vectors.x.tolist()
+        events = gossip._vectors.events
+        own = gossip._averaging
         torch.manual_seed(rank)
         for step in range(steps):
             now = float(step)
@@ -286,7 +290,8 @@ def lose_the_connection(rank: int) -> dict[str, Any]:
             old.hang_up()
             gossip._wait(lambda: gossip._service._channel is not old, 100)
         dist.barrier()
-        workers, said = gossip.average_(), gossip.statistics()
+        workers = gossip.average_()
+        said = gossip.statistics()
         dist.barrier()
     return {"workers": workers, "gossip": said["gossip"], "lost": said["lost"]}
 
@@ -394,7 +399,8 @@ def masked(rank: int) -> dict[str, Any]:
             gradient(model)
             gossip.step()
             all_begin(step)
-        workers, mean = gossip.average_(), gossip.mean()
+        workers = gossip.average_()
+        mean = gossip.mean()
         dist.barrier()
     weight, mean = (state["0.weight"].flatten().tolist() for state in (model.state_dict(), mean))
     return {"workers": workers, "weight": weight, "mean": mean, "mask": model.mask.tolist()}
@@ -439,7 +445,9 @@ def come_later(rank: int, options: dict[str, Any]) -> dict[str, Any]:
     for _ in range(10):
         gradient(model, 0.002)
         gossip.step()
-    invitation, ours, result = gossip.invitation(), [(model, gossip)], {}
+    invitation = gossip.invitation()
+    ours = [(model, gossip)]
+    result = {}
     if rank == 2:
         gossip.close()
     dist.barrier()

@@ -30,7 +30,9 @@ class Cable:
         self.left = {"up": float("inf"), "down": float("inf")}  # bytes that may still pass towards each end
         self.carried = {"up": 0, "down": 0}
         self.pause = 0.0  # seconds after every 4096 bytes
-        self._port, self._ends, self._changed = port, [], threading.Condition()
+        self._port = port
+        self._ends = []
+        self._changed = threading.Condition()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.place = self._listener.getsockname()
         start_thread(admit, self._listener, self._join)

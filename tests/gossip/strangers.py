@@ -114,7 +114,8 @@ def unfreeze(rank: int, far: bool) -> dict[str, Any]:
                 optimizer.add_param_group({"params": [model[0].requires_grad_(True)]})
             step()
             dist.barrier()
-        before, done = gossip.statistics()["averagings"], torch.zeros(())
+        before = gossip.statistics()["averagings"]
+        done = torch.zeros(())
         while done < 2:
             step()
             time.sleep(0.01)
@@ -130,7 +131,8 @@ def warnings() -> Callable[[], list[str]]:
 
 def keep_buffers(rank: int) -> dict[str, Any]:
     """Give buffers of many kinds and a frozen copy other values on each rank, then call `mean` and `average_`."""
-    said, model = warnings(), nn.ModuleDict({name: nn.Module() for name in ("plain", "cache", "lazy", "graph")})
+    said = warnings()
+    model = nn.ModuleDict({name: nn.Module() for name in ("plain", "cache", "lazy", "graph")})
     model.net = nn.Linear(2, 2)
     model.teacher = nn.Linear(1, 1, bias=False).bfloat16().requires_grad_(False)
     model.cache.register_buffer("table", torch.zeros(2 + rank), persistent=False)
@@ -191,14 +193,16 @@ def fine_tune(rank: int) -> dict[str, Any]:
     torch.manual_seed(rank)
     base = transformers.AutoModelForSequenceClassification.from_pretrained(name).bfloat16()
     model = peft.get_peft_model(base, peft.LoraConfig(task_type="SEQ_CLS", target_modules=["q_lin", "v_lin"]))
-    tokenizer, words = transformers.AutoTokenizer.from_pretrained(name), ("awful", "great", "boring", "lovely")
+    tokenizer = transformers.AutoTokenizer.from_pretrained(name)
+    words = ("awful", "great", "boring", "lovely")
     labels = torch.tensor([0, 1, 0, 1])
 
     def sentences(thing: str) -> Any:
         return tokenizer([f"the {thing} was {word}" for word in words], return_tensors="pt", padding=True)
 
     trained = [p for p in model.parameters() if p.requires_grad]
-    optimizer, losses = torch.optim.AdamW(trained, lr=1e-3), []
+    optimizer = torch.optim.AdamW(trained, lr=1e-3)
+    losses = []
     with AsyncGossip(model, optimizer, rate=2.0, timeout=300) as gossip:
         for _ in range(25):
             optimizer.zero_grad()

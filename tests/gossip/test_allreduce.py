@@ -25,7 +25,8 @@ SMALL_RESNET = {"model.name": "resnet18", "model.width": 0.0625}
 def test_allreduce_is_synchronous_sgd(tiny_run: Any, train_of: Any, model: dict[str, Any]) -> None:
     """A few steps agree with torch's SGD on gradients that are computed one worker after the other."""
     training = train_of(run := tiny_run({"method": "allreduce", "optim.weight_decay": 0.01, **model}))
-    net, start = common.build_model(run, training.data).train(), training.x.clone()
+    net = common.build_model(run, training.data).train()
+    start = training.x.clone()
     decayed, rest = ([p for p in net.parameters() if (p.ndim > 1) == many] for many in (True, False))
     groups = [{"params": decayed, "weight_decay": run.optim.weight_decay}, {"params": rest}]
     sgd = torch.optim.SGD(groups, lr=1.0, momentum=run.optim.momentum)
@@ -59,7 +60,8 @@ def test_allreduce_runs_by_the_clock(tiny_run: Any, train_of: Any) -> None:
     """All-reduce computes as many gradients as gossip, in synchronous steps that exchange the whole network."""
     settings = {"clock.latency": 0.01, "clock.bandwidth": 1e7, "clock.law": "gamma"}
     advance_all(training := train_of(tiny_run(settings, method="allreduce")))
-    clock, size = Clock(law="gamma", latency=0.01, bandwidth=1e7), 4 * len(training.x)
+    clock = Clock(law="gamma", latency=0.01, bandwidth=1e7)
+    size = 4 * len(training.x)
     ends = clocks.synchronous_steps(clock, 4, 0, size)
     assert training.ends == pytest.approx([0.0, *(next(ends) for _ in range(44))])
     advance_all(gossip := train_of(tiny_run(method="acid")))

@@ -42,7 +42,8 @@ def test_alone_any_model_trains_as_without_gossip(name: str, direct: bool) -> No
 def test_all_that_is_trained_is_averaged(tmp_path: Path) -> None:
     first, second = run(tmp_path, 2, strangers.train_all)
     for name in strangers.TRAININGS:
-        (start, before, workers, after), (other_start, other_before, _, other_after) = first[name], second[name]
+        (start, before, workers, after) = first[name]
+        (other_start, other_before, _, other_after) = second[name]
         assert (start, workers, after) == (other_start, 2, other_after), name
         assert before != other_before, name
         assert np.isfinite(after).all(), name
@@ -60,7 +61,8 @@ def test_workers_unfreeze_a_weight_at_different_times(tmp_path: Path, far: bool)
 @pytest.mark.parametrize("constants", [Constants(0.3, 0.5, 1.0), Constants.baseline()])
 def test_what_a_narrow_weight_cannot_hold_stays_in_x(constants: Constants) -> None:
     """Averagings too small for bfloat16 add up until the model shows them, so the workers' sum loses nothing."""
-    narrow, wide = torch.ones(2, dtype=torch.bfloat16), torch.ones(2)
+    narrow = torch.ones(2, dtype=torch.bfloat16)
+    wide = torch.ones(2)
     worker = ModelVectors([narrow, wide], constants)
     for _ in range(64):
         worker.average(torch.zeros(4), torch.full((4,), 2**-10))

@@ -92,7 +92,8 @@ def test_the_others_go_on(tmp_path: Path, rank: int, number: int) -> None:
     The mean at the end is over the workers that still answer.
     """
     stopped = number == signal.SIGSTOP
-    hit, timeout = (rank, number, random.uniform(0, 0.1)), 1.0 if stopped else 10.0
+    hit = (rank, number, random.uniform(0, 0.1))
+    timeout = 1.0 if stopped else 10.0
     results = train(tmp_path, 4, last=rank, hit=hit, timeout=timeout, steps=(60, 0), pause=0.003)
     assert results.pop(rank) == (None if stopped else -9)
     for result in results[:3]:
@@ -252,7 +253,8 @@ def test_who_comes_too_late() -> None:
 def test_a_state_is_loaded_as_it_was_saved(tmp_path: Path) -> None:
     """A loaded state has the same vectors, counts, time since the last event, and next communications due."""
     for result in run(tmp_path, 2, gossiping.save_and_load):
-        state, again = result["state"], result["again"]
+        state = result["state"]
+        again = result["again"]
         assert again.pop("age") == pytest.approx(state.pop("age"), abs=20)
         assert state == again
         assert state["x"] != state["x_tilde"]
@@ -293,7 +295,8 @@ def test_what_is_no_number_in_a_buffer(tmp_path: Path) -> None:
 
 def test_who_reads_nothing_keeps_nobody_waiting() -> None:
     """A worker that does not read its messages does not delay the others, even when its connection is full."""
-    service, channels = server.Service(b"key"), []
+    service = server.Service(b"key")
+    channels = []
     for rank in range(2):
         here, there = socket.socketpair()
         start_thread(service.welcome, there)
@@ -310,7 +313,8 @@ def test_who_reads_nothing_keeps_nobody_waiting() -> None:
 
 def test_the_model_keeps_its_memory() -> None:
     """The model's parameters keep their memory, values and strides, and are updated in place when x changes."""
-    model, like = network(0), network(0)
+    model = network(0)
+    like = network(0)
     memory = [p.data_ptr() for p in model.parameters()]
     worker = ModelVectors(list(model.parameters()), Constants.baseline())
     worker.show()
@@ -395,7 +399,8 @@ def test_the_example() -> None:
     assert done.returncode == 0, done.stderr
     assert all(float(accuracy) > 0.9 for accuracy in re.findall(r"accuracy (\S+)", done.stdout)), done.stdout
     gradients = [int(count) for count in re.findall(r"(\d+) gradients", done.stdout)]
-    allreduce, (slow, fast) = gradients[:2], gradients[2:]
+    allreduce = gradients[:2]
+    (slow, fast) = gradients[2:]
     assert allreduce == [150] * 2
     assert fast > slow
 

@@ -140,9 +140,14 @@ def test_same_seed_same_events(pairing: str) -> None:
 @pytest.mark.parametrize("clock", [Clock(), Clock(law="gamma", slow_workers=2)])
 @pytest.mark.parametrize(
     ("pairing", "graph", "rate", "message"),
-    [("poisson", "ring", 1.0, 0.0), ("poisson", "exponential", 2.0, 0.0), ("availability", "ring", 1.0, 0.0),
-     ("availability", "complete", 2.0, 0.4), ("availability", "star", 0.5, 0.0)],
-)  # fmt: skip
+    [
+        ("poisson", "ring", 1.0, 0.0),
+        ("poisson", "exponential", 2.0, 0.0),
+        ("availability", "ring", 1.0, 0.0),
+        ("availability", "complete", 2.0, 0.4),
+        ("availability", "star", 0.5, 0.0),
+    ],
+)
 def test_gradients_do_not_depend_on_the_pairing(
     clock: Clock, pairing: str, graph: str, rate: float, message: float
 ) -> None:
@@ -182,7 +187,8 @@ def test_messages_take_no_time_under_poisson_clocks() -> None:
 
 def test_ties_are_broken_at_random() -> None:
     """With constant gradient times all workers become available at once, and any pair can be the first to average."""
-    ring, clock = topology.build("ring", 16), Clock(law="constant")
+    ring = topology.build("ring", 16)
+    clock = Clock(law="constant")
     first = {talks(schedules.availability(ring, 10.0, 32, seed, clock))[0] for seed in range(30)}
     assert len({(i, j) for _, i, j in first}) > 8
 
@@ -204,9 +210,12 @@ def test_two_workers_at_a_barrier_wait_for_one_another() -> None:
     They average once both have begun their k-th gradient; each begins the next one after that averaging and its own
     gradient.
     """
-    lost, begun, lengths = 0.0, [0.0, 0.0], [clocks.durations(Clock(), worker, 0) for worker in (0, 1)]
+    lost = 0.0
+    begun = [0.0, 0.0]
+    lengths = [clocks.durations(Clock(), worker, 0) for worker in (0, 1)]
     for _ in range(400):
-        met, ends = max(begun), [start + next(own) for start, own in zip(begun, lengths, strict=True)]
+        met = max(begun)
+        ends = [start + next(own) for start, own in zip(begun, lengths, strict=True)]
         lost += sum(max(0.0, met - end) for end in ends)
         begun = [max(met, end) for end in ends]
     found = schedules.barrier_idle(topology.build("path", 2), 800, 0, Clock())

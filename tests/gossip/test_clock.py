@@ -38,7 +38,8 @@ def test_mean_and_variation(clock: Clock, variation: float) -> None:
 
 def test_slow_workers() -> None:
     """`slow_factor` multiplies the gradient times of the first `slow_workers` workers; the others do not change."""
-    plain, slowed = Clock(law="gamma"), Clock(law="gamma", slow_workers=2, slow_factor=3.0)
+    plain = Clock(law="gamma")
+    slowed = Clock(law="gamma", slow_workers=2, slow_factor=3.0)
     for worker, factor in ((0, 3.0), (1, 3.0), (2, 1.0)):
         np.testing.assert_allclose(first(slowed, worker, 100), factor * first(plain, worker, 100))
 
@@ -129,7 +130,9 @@ def test_an_overlapped_all_reduce_hides_behind_the_gradient() -> None:
     The overlap is at most the given share of the slowest gradient.
     """
     clock = Clock(law="gamma", latency=1e-3, bandwidth=1e9)
-    cost, size, workers = clocks.allreduce_time(clock, 4, 10**8), 10**8, 4
+    cost = clocks.allreduce_time(clock, 4, 10**8)
+    size = 10**8
+    workers = 4
     plain, hidden, all_hidden = (
         np.diff([0.0, *itertools.islice(clocks.synchronous_steps(clock, workers, 0, size, share), 200)])
         for share in (0.0, 0.5, 1e9)

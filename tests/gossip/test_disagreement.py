@@ -38,8 +38,10 @@ def test_the_forms_are_second_differences(smooth: nn.Module, batches: list[tuple
 
     The Gauss-Newton form agrees with that of the loss of the network linearised at the average.
     """
-    measuring, mean = Disagreement(smooth, batches), parameters_to_vector(smooth.parameters()).detach()
-    away, step = torch.randn(len(mean), dtype=torch.float64), 1e-3
+    measuring = Disagreement(smooth, batches)
+    mean = parameters_to_vector(smooth.parameters()).detach()
+    away = torch.randn(len(mean), dtype=torch.float64)
+    step = 1e-3
     found = measuring.measure(mean, [mean + step * away, mean - step * away])
     loss = loss_of(measuring, batches)
     second = (loss(mean + step * away) + loss(mean - step * away)) / 2 - loss(mean)
@@ -82,8 +84,11 @@ def test_only_runs_that_ask_are_measured(tiny_run: Any, train_of: Any, net: dict
     for one, other in zip(plain, asking, strict=True):
         assert one.metrics.items() <= other.metrics.items()
         assert set(other.metrics) - set(one.metrics) == {
-            "worker_train_loss", "loss_difference", "disagreement_hessian", "disagreement_gauss_newton",
-        }  # fmt: skip
+            "worker_train_loss",
+            "loss_difference",
+            "disagreement_hessian",
+            "disagreement_gauss_newton",
+        }
     assert asking[0].metrics["loss_difference"] == pytest.approx(0, abs=1e-6)
     last = asking[-1].metrics
     assert abs(last["loss_difference"]) > 1e-6

@@ -43,7 +43,8 @@ class Clock:
 
 def meet(one: Vectors, other: Vectors) -> None:
     """Average two workers, with no time passing during the exchange."""
-    sent, back = torch.empty_like(one.x), torch.empty_like(one.x)
+    sent = torch.empty_like(one.x)
+    back = torch.empty_like(one.x)
     one.offer(sent)
     other.answer(sent, back)
     one.average(sent, back)
@@ -53,7 +54,8 @@ def meet(one: Vectors, other: Vectors) -> None:
 @pytest.mark.parametrize("constants", [Constants.accelerated(8.0, 0.9), Constants.baseline()])
 def test_the_update_is_the_references(monkeypatch: pytest.MonkeyPatch, dynamics: str, constants: Constants) -> None:
     """Random events, with a time unit of 0.25 s, give the same vectors as `replay`."""
-    clock, draws = Clock(monkeypatch), np.random.default_rng(0)
+    clock = Clock(monkeypatch)
+    draws = np.random.default_rng(0)
     start = torch.from_numpy(draws.normal(size=(3, 5)))
     workers = [Vectors(row, constants, dynamics) for row in start]
     for worker in workers:
@@ -78,15 +80,19 @@ def test_the_update_is_the_references(monkeypatch: pytest.MonkeyPatch, dynamics:
 
 def test_what_happens_meanwhile_changes_no_sum(monkeypatch: pytest.MonkeyPatch) -> None:
     """A gradient step during an exchange does not disturb it: the sum of all x + x̃ changes by that step alone."""
-    clock, draws = Clock(monkeypatch), torch.Generator().manual_seed(0)
-    one, other = (Vectors(torch.randn(50, generator=draws, dtype=torch.float64), c, "exact")
-                  for c in [Constants.accelerated(20.0, 0.9)] * 2)  # fmt: skip
+    clock = Clock(monkeypatch)
+    draws = torch.Generator().manual_seed(0)
+    one, other = (
+        Vectors(torch.randn(50, generator=draws, dtype=torch.float64), c, "exact")
+        for c in [Constants.accelerated(20.0, 0.9)] * 2
+    )
     for worker in (one, other):
         worker.x_tilde += torch.randn(50, generator=draws, dtype=torch.float64)
         worker.begin(1.0, 0.0)
     before = one.x + one.x_tilde + other.x + other.x_tilde
     clock.now = 0.7
-    sent, back = torch.empty_like(one.x), torch.empty_like(one.x)
+    sent = torch.empty_like(one.x)
+    back = torch.empty_like(one.x)
     one.offer(sent)
     clock.now = 1.9
     step = torch.ones(50, dtype=torch.float64)
@@ -195,7 +201,8 @@ def test_memory_without_memfd_create(monkeypatch: pytest.MonkeyPatch, library: b
     monkeypatch.delattr("os.memfd_create", raising=False)
     if not library:
         monkeypatch.setattr("ctypes.CDLL", lambda _: None)
-    like, before = torch.empty(2**23), psutil.Process().memory_info().rss
+    like = torch.empty(2**23)
+    before = psutil.Process().memory_info().rss
     memory, where, mark = Memory.made(like, 8)
     memory.pair(7)[1][-1] = 3.0
     assert psutil.Process().memory_info().rss - before < 2**27  # of 2**29 bytes
@@ -218,7 +225,8 @@ def test_an_edge_that_counts_twice_is_used_twice_as_often() -> None:
         for worker in workers:
             counts.update({(min(worker.rank, p), max(worker.rank, p)): n for p, n in worker.asked.items()})
     rates = topology.edge_rates(graph)
-    seen, wanted = np.array([counts[edge] for edge in rates]), np.array(list(rates.values()))
+    seen = np.array([counts[edge] for edge in rates])
+    wanted = np.array(list(rates.values()))
     assert chisquare(seen, wanted / wanted.sum() * seen.sum()).pvalue > 1e-4, counts
 
 
@@ -456,7 +464,8 @@ def test_the_key_is_the_users_alone(monkeypatch: pytest.MonkeyPatch, tmp_path: P
     """
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.delenv(wire.KEY, raising=False)
-    first, path = wire.shared_key(), tmp_path / ".unlocked_key"
+    first = wire.shared_key()
+    path = tmp_path / ".unlocked_key"
     assert path.stat().st_mode & 0o777 == 0o600
     assert first == wire.shared_key() != wire.shared_key(b"other")
     assert list(tmp_path.iterdir()) == [path]

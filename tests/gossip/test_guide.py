@@ -145,7 +145,8 @@ def test_transformers(names: dict[str, Any], tmp_path: Path) -> None:
         def forward(self, x: torch.Tensor, labels: torch.Tensor) -> dict[str, torch.Tensor]:
             return {"loss": names["loss_fn"](self.net(x), labels)}
 
-    callback, data = names["Gossip"](), [{"x": x, "labels": y} for x, y in names["loader"].dataset]
+    callback = names["Gossip"]()
+    data = [{"x": x, "labels": y} for x, y in names["loader"].dataset]
     silent = {"report_to": [], "disable_tqdm": True, "save_strategy": "no"}
     settings = transformers.TrainingArguments(str(tmp_path), max_steps=5, use_cpu=True, **silent)
     transformers.Trainer(Net(), settings, train_dataset=data, callbacks=[callback]).train()

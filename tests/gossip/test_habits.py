@@ -14,7 +14,8 @@ from unlocked.gossip.distributed.parameters import ModelVectors
 @pytest.mark.parametrize("infinite", [0, 2])
 def test_a_step_that_a_scaler_skips_is_not_made(infinite: int) -> None:
     """A `gossip.step()` after `scaler.step(optimizer)` does nothing, also if gradients were infinite."""
-    model, like = network(), network()
+    model = network()
+    like = network()
     optimizer, plain = (torch.optim.Adam(m.parameters(), lr=0.01) for m in (model, like))
     scaler = torch.amp.GradScaler("cpu", init_scale=1.0)
     with AsyncGossip(model, optimizer) as gossip:

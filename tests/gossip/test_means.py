@@ -21,7 +21,8 @@ class Scene:
 
     def __init__(self) -> None:
         self.said: list[tuple] = []
-        self.mean, self.heard = Mean(lambda *message: self.said.append(message), sharing=True), {}
+        self.mean = Mean(lambda *message: self.said.append(message), sharing=True)
+        self.heard = {}
         for rank in range(3):
             self.mean.add(rank, 7, 10.0, 10.0, 0.0)
         self.reply("nothing", [])

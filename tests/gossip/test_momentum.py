@@ -39,7 +39,8 @@ def test_constants_are_golden(golden: dict[str, Any], part: str) -> None:
 @pytest.mark.parametrize("strength", [0.25, 1.0, 3.0])
 def test_strength_is_a_factor_on_chi1(strength: float) -> None:
     """`strength` multiplies chi1 in both constants; a strength of 1 gives exactly the paper's constants."""
-    mine, papers = Constants.accelerated(7.3, 1.1, strength), Constants.accelerated(7.3, 1.1)
+    mine = Constants.accelerated(7.3, 1.1, strength)
+    papers = Constants.accelerated(7.3, 1.1)
     assert mine == Constants.accelerated(strength * 7.3, 1.1)
     assert (mine == papers) == (strength == 1)
     assert (mine.eta < papers.eta) == (strength > 1)
@@ -57,9 +58,11 @@ def test_impossible_constants_are_refused(wrong: float, position: int) -> None:
 @pytest.mark.parametrize("kind", [np.array, torch.tensor])
 def test_mixing_is_golden(golden: dict[str, Any], kind: Any) -> None:
     """The closed form agrees with the numerical integration of the released code, for NumPy and torch."""
-    part, double = golden["continuous_mixing"], np.float64 if kind is np.array else torch.float64
+    part = golden["continuous_mixing"]
+    double = np.float64 if kind is np.array else torch.float64
     for case in part["cases"]:
-        x, tilde = kind(part["x0"], dtype=double), kind(part["x_tilde0"], dtype=double)
+        x = kind(part["x0"], dtype=double)
+        tilde = kind(part["x_tilde0"], dtype=double)
         mix_(x, tilde, case["eta"], (case["t_new"] - case["t_old"]) / case["delta_t_grad"])
         np.testing.assert_allclose(np.asarray(x), case["x"], rtol=1e-9, atol=1e-9)
         np.testing.assert_allclose(np.asarray(tilde), case["x_tilde"], rtol=1e-9, atol=1e-9)
@@ -67,7 +70,8 @@ def test_mixing_is_golden(golden: dict[str, Any], kind: Any) -> None:
 
 @given(eta=etas, first=times, second=times, seed=seeds)
 def test_mixing_is_a_semigroup(eta: float, first: float, second: float, seed: int) -> None:
-    (x, tilde), (x_once, tilde_once) = pair(seed), pair(seed)
+    (x, tilde) = pair(seed)
+    (x_once, tilde_once) = pair(seed)
     mix_(x, tilde, eta, first)
     mix_(x, tilde, eta, second)
     mix_(x_once, tilde_once, eta, first + second)
@@ -77,7 +81,8 @@ def test_mixing_is_a_semigroup(eta: float, first: float, second: float, seed: in
 @given(eta=etas, elapsed=times, seed=seeds)
 def test_mixing_conserves_the_sum_and_shrinks_the_difference(eta: float, elapsed: float, seed: int) -> None:
     x, tilde = pair(seed)
-    total, difference = x + tilde, tilde - x
+    total = x + tilde
+    difference = tilde - x
     mix_(x, tilde, eta, elapsed)
     np.testing.assert_allclose(x + tilde, total, rtol=0, atol=1e-13)
     np.testing.assert_allclose(tilde - x, difference * np.exp(-2 * eta * elapsed), rtol=0, atol=1e-13)
@@ -103,7 +108,8 @@ def test_a_stack_is_its_rows(seed: int, rows: int, use_torch: bool, dynamics: st
     This holds for NumPy and for torch.
     """
     draw = np.random.default_rng(seed)
-    vectors, elapsed = draw.normal(size=(4, rows, 4)), draw.uniform(0, 3, (2, rows, 1))
+    vectors = draw.normal(size=(4, rows, 4))
+    elapsed = draw.uniform(0, 3, (2, rows, 1))
     expected = vectors.copy()
     for k in range(rows):
         x_i, tilde_i, x_j, tilde_j = expected[:, k]
@@ -121,11 +127,14 @@ def test_exact_communication_conserves_the_sums(seed: int, events: int) -> None:
     """Random communications conserve the sums of x and of x̃ over workers, once all are mixed up to the same time."""
     draw = np.random.default_rng(seed)
     graph = topology.build(draw.choice(["ring", "star", "complete", "path"]), int(draw.integers(3, 9)))
-    edges, workers = list(graph.edges), len(graph)
+    edges = list(graph.edges)
+    workers = len(graph)
     x = draw.normal(size=(workers, 3))
     tilde = x[draw.permutation(workers)].copy()  # the same sum, other values
     constants = Constants.accelerated(*topology.chi(graph))
-    before, last, now = x.sum(0), np.zeros(workers), 0.0
+    before = x.sum(0)
+    last = np.zeros(workers)
+    now = 0.0
     for _ in range(events):
         now += draw.exponential(2 / workers)
         i, j = edges[draw.integers(len(edges))]

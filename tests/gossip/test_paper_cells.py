@@ -41,7 +41,8 @@ IMAGENET = {
 def noise(name: str, size: int) -> Dataset:
     """Return a data set of random images, 16 for training and 4 for testing, with crops and flips."""
     draws = torch.Generator().manual_seed(0)
-    pixels, labels = torch.randint(256, (20, 3, size, size), generator=draws), torch.randint(10, (20,), generator=draws)
+    pixels = torch.randint(256, (20, 3, size, size), generator=draws)
+    labels = torch.randint(10, (20,), generator=draws)
     train, test = (
         Split(pixels[part].byte(), labels[part], (0.5,) * 3, (0.29,) * 3, "crop_flip", 4)
         for part in (slice(16), slice(16, 20))
@@ -54,7 +55,8 @@ def metrics_of(data: Dataset, settings: dict[str, Any], gradients: int) -> dict[
     run = build(kind_of(settings), nest(FEW | settings))
     training: Any = build_training(run, data)
     advance_all(training)
-    metrics, counts = training.measure(training.spans).metrics, training.counts()
+    metrics = training.measure(training.spans).metrics
+    counts = training.counts()
     assert counts["gradients"] == gradients
     assert np.isfinite([metrics["train_loss"], metrics["test_loss"]]).all()
     right = metrics["test_accuracy"] * len(data.test)

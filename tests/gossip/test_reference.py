@@ -33,9 +33,15 @@ def test_replay_is_golden(golden: dict[str, Any], mode: str) -> None:
 @given(seed=st.integers(0, 1000), dynamics=st.sampled_from(["exact", "released"]), eta=st.sampled_from([0.0, 0.4]))
 def test_the_update_in_place_is_replay(seed: int, dynamics: str, eta: float) -> None:
     """The in-place functions of `momentum`, called event by event, give the same vectors, with and without momentum."""
-    draw, constants, lr = np.random.default_rng(seed), Constants(eta, 0.4, 1.3), 0.1
+    draw = np.random.default_rng(seed)
+    constants = Constants(eta, 0.4, 1.3)
+    lr = 0.1
     start = torch.from_numpy(draw.normal(size=(4, 3)))
-    x, x_tilde, last, t, events = start.clone(), start.clone(), [0.0] * 4, 0.0, []
+    x = start.clone()
+    x_tilde = start.clone()
+    last = [0.0] * 4
+    t = 0.0
+    events = []
     for _ in range(30):
         t += float(draw.exponential())
         i, j = map(int, draw.choice(4, 2, replace=False))

@@ -20,7 +20,8 @@ from unlocked.gossip.schedule import COMMUNICATION, GRADIENT, Schedule
 def small_schedules(draw: st.DrawFn) -> Schedule:
     """Draw a schedule of Poisson events for 3 to 9 workers."""
     graph = topology.build(draw(st.sampled_from(("ring", "complete", "star", "path"))), draw(st.integers(3, 9)))
-    rate, gradients = draw(st.sampled_from((0.3, 1.0, 4.0))), draw(st.integers(1, 60))
+    rate = draw(st.sampled_from((0.3, 1.0, 4.0)))
+    gradients = draw(st.integers(1, 60))
     return schedules.poisson(graph, rate, gradients, draw(st.integers(0, 10_000)))
 
 
@@ -31,7 +32,8 @@ def test_counts_follow_the_theory(name: str, rate: float) -> None:
 
     They also vary as random counts do.
     """
-    workers, gradients = 16, 40_000
+    workers = 16
+    gradients = 40_000
     graph = topology.build(name, workers)
     events = schedules.poisson(graph, rate, gradients, seed=7)
     duration = events.time[-1]
@@ -41,7 +43,8 @@ def test_counts_follow_the_theory(name: str, rate: float) -> None:
     expected = gradients / workers
     assert np.abs(per_worker - expected).max() < 5 * expected**0.5
     assert per_worker.std() > 0.3 * expected**0.5
-    counted, rates = events.communications_per_edge(), topology.edge_rates(graph, rate)
+    counted = events.communications_per_edge()
+    rates = topology.edge_rates(graph, rate)
     assert set(counted) == set(rates)
     z = np.array([(counted[e] - rates[e] * duration) / (rates[e] * duration) ** 0.5 for e in rates])
     assert np.abs(z).max() < 5
@@ -132,7 +135,8 @@ def test_cuts_end_at_their_gradient(events: Schedule, data: Any) -> None:
 
 def test_counts_by_hand() -> None:
     """Communications of a pair are counted together, in whichever order its workers are stored."""
-    i, j = np.array([0, 1, 2, 2], np.int32), np.array([1, 0, -1, 1], np.int32)
+    i = np.array([0, 1, 2, 2], np.int32)
+    j = np.array([1, 0, -1, 1], np.int32)
     events = Schedule(3, np.array([1, 1, 0, 1], np.uint8), np.arange(4.0), i, j)
     assert events.communications_per_edge() == {(0, 1): 2, (1, 2): 1}
     assert events.gradients_per_worker().tolist() == [0, 0, 1]
@@ -142,7 +146,8 @@ def test_waiting_neighbours_are_chosen_by_weight() -> None:
     """If only one neighbour is waiting, it becomes the partner with probability weight / largest weight."""
     graph = nx.Graph()
     graph.add_weighted_edges_from([(0, 1, 1), (0, 2, 2), (0, 3, 3)])
-    matchmaker, tries = schedules.Matchmaker(graph, 0), 3000
+    matchmaker = schedules.Matchmaker(graph, 0)
+    tries = 3000
     for neighbour in (1, 2, 3):
         chosen = 0
         for _ in range(tries):

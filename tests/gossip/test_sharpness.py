@@ -24,7 +24,8 @@ def test_it_is_the_largest_eigenvalue() -> None:
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(6, 8), nn.Tanh(), nn.Linear(8, 3)).double()
     batches = [(torch.randn(20, 6).double(), torch.randint(3, (20,))) for _ in range(2)]
-    network, at = Disagreement(model, ()), parameters_to_vector(model.parameters()).detach()
+    network = Disagreement(model, ())
+    at = parameters_to_vector(model.parameters()).detach()
 
     def loss(flat: torch.Tensor) -> torch.Tensor:
         return torch.stack([cross_entropy(network.logits(x)(flat), y) for x, y in batches]).mean()

@@ -20,12 +20,15 @@ from unlocked.gossip.schedule import GRADIENT
 from unlocked.papers.acid import common, gossip
 
 SMALL_RESNET = {"model.name": "resnet18", "model.width": 0.0625}
-EXACT, RELEASED, BASELINE = {"dynamics": "exact"}, {"dynamics": "released"}, {"method": "baseline"}
+EXACT = {"dynamics": "exact"}
+RELEASED = {"dynamics": "released"}
+BASELINE = {"method": "baseline"}
 
 
 def final(training: Any) -> tuple[Tensor, Tensor]:
     """Return every worker's x and x̃ at the end, mixed up to the time of the last event."""
-    engine, end = advance_all(training), float(training.events.time[-1])
+    engine = advance_all(training)
+    end = float(training.events.time[-1])
     x, x_tilde = zip(*(engine.now(i, end) for i in range(len(engine.x))), strict=True)
     return torch.stack(x), torch.stack(x_tilde)
 
@@ -37,8 +40,11 @@ def test_engine_is_replay(tiny_run: Any, train_of: Any, sgd_momentum: float, met
     """`replay` of the engine's update directions, one by one, gives the same final vectors for every worker."""
     settings = {"optim.momentum": sgd_momentum, "optim.schedule": "constant", "runtime.execution": "loop"}
     training = train_of(run := tiny_run(settings | method, graph="star"))
-    engine, events, replayed = training.engine, training.events, []
-    start, nothing = engine.x.clone(), np.empty(0, np.int64)
+    engine = training.engine
+    events = training.events
+    replayed = []
+    start = engine.x.clone()
+    nothing = np.empty(0, np.int64)
     for k, (kind, t, i, j) in enumerate(zip(events.kind, events.time, events.i, events.j, strict=True)):
         if kind == GRADIENT:
             engine.execute(events, np.array([k]), nothing, training.source)
@@ -126,9 +132,14 @@ def test_executions_agree(
 
 @pytest.mark.parametrize(
     ("changes", "batched"),
-    [({}, False), ({"workers": 32}, True), ({"workers": 32, "model.name": "conv"}, False),
-     ({"workers": 32, "model.width": 8.0}, False), ({"workers": 32, **SMALL_RESNET}, False)],
-)  # fmt: skip
+    [
+        ({}, False),
+        ({"workers": 32}, True),
+        ({"workers": 32, "model.name": "conv"}, False),
+        ({"workers": 32, "model.width": 8.0}, False),
+        ({"workers": 32, **SMALL_RESNET}, False),
+    ],
+)
 def test_what_runs_batched(tiny_run: Any, train_of: Any, changes: dict[str, Any], batched: bool) -> None:
     """On a CPU only small networks of linear layers run batched, and only with many workers."""
     assert train_of(tiny_run(changes)).engine.batched == batched
@@ -169,7 +180,8 @@ def test_methods_share_events_batches_and_start(tiny_run: Any, train_of: Any, se
 def test_streams_cover_the_data_evenly(tiny_run: Any, train_of: Any) -> None:
     """A worker sees every image once per pass, in an order of its own, and steps can be requested in any order."""
     training = train_of(tiny_run({"optim.batch_size": 10}))
-    streams, size = training.streams, len(training.data.train)
+    streams = training.streams
+    size = len(training.data.train)
     pass_two = np.concatenate([streams.indices(1, step) for step in range(2 * size // 10 + 1)])
     assert sorted(pass_two[:size]) == list(range(size))
     assert sorted(pass_two[size : 2 * size]) == list(range(size))
@@ -213,7 +225,8 @@ def test_consensus_by_hand(tiny_run: Any, train_of: Any) -> None:
     mean, measured = simulator.consensus(engine, time)
     assert torch.equal(engine.x, kept[0])
     assert torch.equal(engine.x_tilde, kept[1])
-    x, x_tilde = kept[0].clone(), kept[1]
+    x = kept[0].clone()
+    x_tilde = kept[1]
     momentum.mix_(x, x_tilde, engine.constants.eta, torch.from_numpy(time - engine.last)[:, None])
     torch.testing.assert_close(mean, x.mean(0))
     for part, rows in (("", x), ("_auxiliary", x_tilde), ("_stored", kept[0])):
@@ -230,7 +243,8 @@ def test_mean_of_independent_starts_are_short(tiny_run: Any, train_of: Any) -> N
     lengths = {}
     for init in ("common", "mean_of_independent"):
         training = train_of(tiny_run(init=init, workers=16))
-        x, model = training.engine.x, training.measures.evaluator.model
+        x = training.engine.x
+        model = training.measures.evaluator.model
         vector_to_parameters(x[0], model.parameters())
         lengths[init] = torch.cat([p.detach().flatten() for p in model.parameters() if p.ndim > 1]).norm()
         assert torch.equal(x, x[:1].expand_as(x))
@@ -258,7 +272,8 @@ def test_an_interrupted_run_ends_bit_identical(tiny_run: Any, train_of: Any, cas
 
     It is stopped after 3 steps of its second span.
     """
-    run, file = tiny_run(RESUMED[case]), io.BytesIO()
+    run = tiny_run(RESUMED[case])
+    file = io.BytesIO()
     whole, training, fresh = (train_of(run) for _ in range(3))
     measured = [training.measure(0)]
     for _ in training.advance(0, 0):
@@ -297,7 +312,8 @@ def test_batch_norm_modes(tiny_run: Any, train_of: Any) -> None:
     for mode in ("recalibrate", "average", "worker0"):
         training = train_of(tiny_run({"batch_norm": mode, "evaluation.recalibration_batches": 5, **SMALL_RESNET}))
         ends[mode] = history(training)[-1].metrics
-        buffers, evaluator = training.networks.statistics, training.measures.evaluator
+        buffers = training.networks.statistics
+        evaluator = training.measures.evaluator
         name = next(n for n in buffers[0] if n.endswith("running_mean"))
         assert not torch.equal(buffers[0][name], buffers[1][name])
         evaluator.averaged(training.engine.x[0].clone(), buffers)
@@ -315,7 +331,8 @@ def test_batch_norm_modes(tiny_run: Any, train_of: Any) -> None:
 def test_the_history_of_a_run(tiny_run: Any, train_of: Any) -> None:
     """Counts, epochs and the workers' accuracies are consistent with each other."""
     training = train_of(tiny_run({"evaluation.points": 4, "evaluation.workers": "always"}))
-    measured, counts = history(training), training.counts()
+    measured = history(training)
+    counts = training.counts()
     assert [m.step for m in measured] == [0, 44, 88, 132, 176]
     assert [m.epoch for m in measured] == pytest.approx([m.step * 8 / 1437 for m in measured])
     assert (np.diff([m.virtual_time for m in measured]) > 0).all()

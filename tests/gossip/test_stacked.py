@@ -32,7 +32,8 @@ OTHERS = {
 
 def problem(model: nn.Module, workers: int, batch: int = 4) -> tuple[Tensor, Tensor, Tensor]:
     """Return random parameters, images and labels for this number of workers."""
-    draws, like = torch.Generator().manual_seed(1), flat_parameters(model)
+    draws = torch.Generator().manual_seed(1)
+    like = flat_parameters(model)
     flat = torch.randn(workers, len(like), generator=draws, dtype=like.dtype) / 4
     images = torch.randn(workers, batch, 2, 8, 8, generator=draws, dtype=like.dtype)
     return flat, images, torch.randint(5, (workers, batch), generator=draws)
@@ -78,8 +79,16 @@ def test_a_chain_gives_the_bits_of_autograd(name: str, batch: int) -> None:
 
 @pytest.mark.parametrize(
     "layers",
-    [[nn.Linear(3, 3)], [nn.Flatten(2)], [nn.Flatten(), nn.Linear(3, 3, bias=False)], [nn.Flatten(), nn.Dropout()],
-     [nn.Flatten(), nn.ReLU(), nn.Linear(3, 3)], [nn.Flatten(), nn.Linear(3, 3), nn.Tanh()], [nn.Flatten()], []],
-)  # fmt: skip
+    [
+        [nn.Linear(3, 3)],
+        [nn.Flatten(2)],
+        [nn.Flatten(), nn.Linear(3, 3, bias=False)],
+        [nn.Flatten(), nn.Dropout()],
+        [nn.Flatten(), nn.ReLU(), nn.Linear(3, 3)],
+        [nn.Flatten(), nn.Linear(3, 3), nn.Tanh()],
+        [nn.Flatten()],
+        [],
+    ],
+)
 def test_what_is_not_known_is_left_to_torch(layers: list[nn.Module]) -> None:
     assert stacked.chain(nn.Sequential(*layers)) is None

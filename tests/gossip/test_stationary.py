@@ -21,29 +21,36 @@ def whole(graph: nx.Graph, rate: float, constants: Constants, problem: Problem) 
 
     The part of the optima is a sum over an orthonormal basis of the optima with mean zero.
     """
-    n, a, lr, beta = len(graph), problem.curvature, problem.lr, problem.momentum
-    eye, momentum = np.eye(3 * n), constants.momentum
+    n = len(graph)
+    a = problem.curvature
+    lr = problem.lr
+    beta = problem.momentum
+    eye = np.eye(3 * n)
+    momentum = constants.momentum
 
     def at(i: int, part: int) -> np.ndarray:
         return eye[3 * i + part]
 
     drift = np.zeros((3 * n, 3 * n))
     squares = np.zeros((9 * n * n, 9 * n * n))
-    forces, noise = [], np.zeros((3 * n, 3 * n))
+    forces = []
+    noise = np.zeros((3 * n, 3 * n))
     for i in range(n):
         x, tilde, m = (at(i, part) for part in range(3))
         drift += constants.eta * (np.outer(x, tilde - x) + np.outer(tilde, x - tilde))
         step = x + tilde * momentum
         change = np.outer(a * (m - lr * step), x) + np.outer((beta - 1) * m - lr * beta * step, m)
         forces.append(m - lr * step)
-        drift, squares = drift + change, squares + np.kron(change, change)
+        drift = drift + change
+        squares = squares + np.kron(change, change)
         noise += problem.noise**2 * np.outer(forces[i], forces[i])
         if not momentum:  # x̃ is not used; let it decay, so that the operator is invertible
             drift -= np.outer(tilde, tilde)
     for (i, j), ticks in topology.edge_rates(graph, rate).items():
         away = (at(i, 0) - at(j, 0)) * constants.alpha + (at(i, 1) - at(j, 1)) * constants.alpha_tilde * momentum
         change = -np.outer(away, at(i, 0) - at(j, 0))
-        drift, squares = drift + ticks * change, squares + ticks * np.kron(change, change)
+        drift = drift + ticks * change
+        squares = squares + ticks * np.kron(change, change)
     for i in range(n) if not beta else ():
         drift[3 * i + 2] = -at(i, 2)
     operator = np.kron(drift, eye) + np.kron(eye, drift) + squares
@@ -103,7 +110,8 @@ def test_the_simulator_agrees(tiny_run: Any, train_of: Any, changes: dict[str, A
     late = [m.metrics for m in history(training) if m.virtual_time > 300]
     curvatures = np.linspace(*stationary.CURVATURES, run.quadratic.dimension)
     problems = [Problem(a, lr=run.optim.lr, momentum=run.optim.momentum) for a in curvatures]
-    spectrum, constants = Spectrum.of(topology.build("ring", 8)), training.engine.constants
+    spectrum = Spectrum.of(topology.build("ring", 8))
+    constants = training.engine.constants
     distance, loss = stationary.measures(spectrum, constants, problems)
     assert np.mean([m["consensus_distance"] for m in late]) == pytest.approx(distance, rel=0.05)
     assert np.mean([m["loss_difference"] for m in late]) == pytest.approx(loss, rel=0.05)

@@ -98,7 +98,9 @@ def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
     worker = ModelVectors([*model.parameters()], constants)
     sent = worker.x.clone()
     worker.average(sent, sent + 0.5)
-    x, x_tilde, before = worker.x.clone(), worker.x_tilde.clone(), flat(model)
+    x = worker.x.clone()
+    x_tilde = worker.x_tilde.clone()
+    before = flat(model)
     CHANGES[kind](model)
     moved = flat(model) - before
     worker.step(worker.touched())
@@ -154,12 +156,14 @@ def test_a_diverged_worker_spoils_nobody_and_can_start_anew() -> None:
 
     After the worker has loaded a checkpoint, its x and x̃ are exactly the checkpoint's weights.
     """
-    model, good = network(), network().state_dict()
+    model = network()
+    good = network().state_dict()
     worker = ModelVectors([*model.parameters()], ACID)
     peer = ModelVectors([*network().parameters()], ACID)
     model[0].weight.detach().fill_(math.nan)
     worker.step()
-    sent, back = worker.x.clone(), torch.empty_like(worker.x)
+    sent = worker.x.clone()
+    back = torch.empty_like(worker.x)
     peer.answer(sent, back)
     worker.average(sent, back)
     assert peer.x.isfinite().all()
@@ -189,7 +193,8 @@ LOOPS: dict[str, Callable[[Any, AsyncGossip], Any]] = {
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_step_is_one_step(loop: str) -> None:
     """Each step counts once, whether it is made by the optimiser, by `gossip.step` or by a call of both."""
-    model, like = network(), network()
+    model = network()
+    like = network()
     optimizer, plain = (torch.optim.Adam(m.parameters(), lr=0.01) for m in (model, like))
     with AsyncGossip(model, optimizer) as gossip:
         for number in range(5):
@@ -274,7 +279,8 @@ def test_new_parameters_are_followed(kind: str) -> None:
 
 
 def test_growing_keeps_the_vectors() -> None:
-    old, new = torch.ones(2), torch.full((1,), 5.0)
+    old = torch.ones(2)
+    new = torch.full((1,), 5.0)
     worker = ModelVectors([old], ACID)
     worker.average(torch.zeros(2), torch.ones(2))
     worker.grow([new, old])
@@ -363,7 +369,8 @@ def test_a_part_is_saved_in_its_own_size() -> None:
 
 def test_what_was_stored() -> None:
     """A state of the first format, which has no version, can be loaded; one of a later release is refused."""
-    model, stored = network(), network()
+    model = network()
+    stored = network()
     loaded(stored)
     counts = {"steps": 7, "timed": 6, "seconds": 0.6, "owed": 1}
     state = {
@@ -406,7 +413,8 @@ def test_a_workers_own_statistics_come_back() -> None:
 
 
 def test_a_logger_gets_numbers() -> None:
-    model, heard = network(), []
+    model = network()
+    heard = []
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     with AsyncGossip(model, optimizer, log=heard.append, log_every=2):
         for _ in range(5):
@@ -421,7 +429,8 @@ def test_an_outer_optimiser_moves_x() -> None:
 
     Saving and loading a state in between changes nothing.
     """
-    model, like = network(), network()
+    model = network()
+    like = network()
     optimizer, plain = (torch.optim.SGD(m.parameters(), lr=0.1) for m in (model, like))
     lead = nn.Parameter(flat(like))
     options = {"lr": 0.7, "momentum": 0.9, "nesterov": True}

@@ -14,7 +14,8 @@ from unlocked.gossip.distributed.averaging import Delivery
 from unlocked.gossip.distributed.vectors import Vectors
 from unlocked.gossip.momentum import Constants
 
-PAIR, RING = topology.build("path", 2), topology.build("ring", 4)
+PAIR = topology.build("path", 2)
+RING = topology.build("ring", 4)
 
 
 def assert_same(one: torch.Tensor, other: torch.Tensor) -> None:
@@ -46,7 +47,9 @@ def test_chunks_are_averaged_one_after_the_other() -> None:
 def test_lost_answers_are_taken_back(bits: int | None) -> None:
     """The sum is off while one end has averaged chunks that the other has not, and right again on a new connection."""
     with hosts(PAIR, equal=True, bits=bits) as pair:
-        before, cable, (lower, higher) = pair.total(), pair.cables[0, 1], pair.workers
+        before = pair.total()
+        cable = pair.cables[0, 1]
+        (lower, higher) = pair.workers
         with lower.changed:
             assert lower.changed.wait_for(lambda: lower._streams()[0].is_open, 100)
         higher.vectors.become(higher.vectors.x + 1)
@@ -70,7 +73,8 @@ def test_cuts_at_any_byte_keep_the_sum(bits: int | None) -> None:
     with hosts(RING, bits=bits) as ring:
         before = ring.total()
         for _ in range(12):
-            cable, way = ring.cables[draws.choice([*ring.cables])], draws.choice(["up", "down"])
+            cable = ring.cables[draws.choice([*ring.cables])]
+            way = draws.choice(["up", "down"])
             wanted = cable.carried[way] + draws.randrange(40_000)
             ring.step_until(lambda cable=cable, way=way, wanted=wanted: cable.carried[way] >= wanted)
             cable.cut()
@@ -133,7 +137,8 @@ def test_other_links_go_on_beside_a_blocked_one() -> None:
 
 def test_a_silent_link_is_given_up_and_comes_back() -> None:
     with hosts(PAIR, timeout=0.2) as pair:
-        before, cable = pair.total(), pair.cables[0, 1]
+        before = pair.total()
+        cable = pair.cables[0, 1]
         cable.allow(up=0, down=0)
         reasons = set()
         pair.step_until(lambda: reasons.update(*({**one.failed}.values() for one in pair.workers)) or reasons)
@@ -159,7 +164,8 @@ def test_a_transfer_may_take_longer_than_the_timeout() -> None:
 def test_compression_sends_fewer_bytes_until_weights_are_replaced() -> None:
     """New weights are sent exactly once, because their difference to the base is too large to be rounded."""
     with hosts(PAIR, equal=True, momentum=False, bits=4) as pair:
-        cable, draws = pair.cables[0, 1], torch.Generator().manual_seed(1)
+        cable = pair.cables[0, 1]
+        draws = torch.Generator().manual_seed(1)
         pair.average(3)
         assert cable.carried["up"] < 0.55 * 20_000 * (pair.made(0, 1) + 1) + 4000
         new = 100 * torch.randn(20_000, generator=draws, dtype=torch.float64)
@@ -194,7 +200,8 @@ def test_chunks_have_clocks_of_their_own(monkeypatch: pytest.MonkeyPatch, dynami
     for own in (whole, averaged, rest):
         own.x_tilde += 1
         own.begin(1.0 if own is whole else 2.0, 0.0)
-    whole.share, now = 0.5, 1.0
+    whole.share = 0.5
+    now = 1.0
     sent = whole.piece(slice(2, 4))
     averaged.offer(torch.empty(2))
     now = 3.0

@@ -14,7 +14,8 @@ from unlocked.papers.acid.items.figures import asynchronous_trace, synchronous_t
 def test_traces_show_the_same_gradients() -> None:
     """Both are drawn from one schedule; in the asynchronous one no worker waits."""
     events = schedules.poisson(topology.build("ring", 4), 1.0, 200, 0)
-    free, bound = asynchronous_trace(events, 20.0), synchronous_trace(events, 20.0, 0.5)
+    free = asynchronous_trace(events, 20.0)
+    bound = synchronous_trace(events, 20.0, 0.5)
     first = []
     for worker, own in free[free.kind == "gradient"].groupby("worker"):
         times = events.time[(events.kind == GRADIENT) & (events.i == worker)]

@@ -92,9 +92,18 @@ def test_graphs_are_over_the_workers_and_connected(name: str) -> None:
 
 @pytest.mark.parametrize(
     ("name", "workers", "edges"),
-    [("ring", 7, 7), ("path", 7, 6), ("star", 7, 6), ("complete", 7, 21), ("torus", 12, 24), ("torus", 16, 32),
-     ("hypercube", 16, 32), ("exponential", 16, 56), ("ring", np.int64(8), 8)],
-)  # fmt: skip
+    [
+        ("ring", 7, 7),
+        ("path", 7, 6),
+        ("star", 7, 6),
+        ("complete", 7, 21),
+        ("torus", 12, 24),
+        ("torus", 16, 32),
+        ("hypercube", 16, 32),
+        ("exponential", 16, 56),
+        ("ring", np.int64(8), 8),
+    ],
+)
 def test_number_of_edges(name: str, workers: int, edges: int) -> None:
     assert topology.build(name, workers).number_of_edges() == edges
 
@@ -180,7 +189,8 @@ def variant(name: str, build: Any = nx.wheel_graph, doc: str | None = "A graph."
     def function(workers: int, _seed: int) -> nx.Graph:
         return build(workers)
 
-    function.__name__, function.__doc__ = name, doc
+    function.__name__ = name
+    function.__doc__ = doc
     return function
 
 

@@ -29,7 +29,8 @@ def model():
 @pytest.fixture
 def offsets(monkeypatch):
     """The offsets modulo 16 bytes of all weights and biases that BatchNorm has received."""
-    found, batch_norm = set(), torch.batch_norm
+    found = set()
+    batch_norm = torch.batch_norm
 
     def noting(inputs, weight, bias, *rest):
         found.update(tensor.storage_offset() * 4 % 16 for tensor in (weight, bias))
@@ -41,7 +42,8 @@ def offsets(monkeypatch):
 
 def test_gradients_are_those_of_a_plain_network(model, digits, offsets):
     """Bit for bit, also after the vectors have changed in place."""
-    vectors, batch = flat_parameters(model).repeat(4, 1), digits.train.batch(range(8))
+    vectors = flat_parameters(model).repeat(4, 1)
+    batch = digits.train.batch(range(8))
     networks = Networks(model, digits, Streams([np.arange(32)] * 4, 0, 8), vectors)
     for worker in (0, 1, 1, 2, 3):
         vectors[worker] += 0.1 * torch.randn(vectors.shape[1])

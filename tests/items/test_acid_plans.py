@@ -97,7 +97,8 @@ def test_our_studies_keep_the_clocks_of_the_theory():
 
 @pytest.mark.parametrize("scale", ["reduced", "photographs"])
 def test_the_papers_items_are_shipped_with_their_runs(scale):
-    plan, shipped = plan_of(scale), {*read_runs(FIGURES / scale / "runs.csv").index}
+    plan = plan_of(scale)
+    shipped = {*read_runs(FIGURES / scale / "runs.csv").index}
     for item in map(plan.item, NUMBERED):
         assert shipped.issuperset(item.runs), item.name
         assert f'"title": "{item.title}"' in item.stem(FIGURES, scale).with_suffix(".json").read_text(encoding="utf-8")

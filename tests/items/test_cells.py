@@ -158,7 +158,8 @@ def test_a_run_stands_beside_the_value_of_its_cell(name):
 
 
 def test_published_values_do_not_pass_for_ours():
-    plan, name = plan_of("quick"), "forward_gradient_table_3"
+    plan = plan_of("quick")
+    name = "forward_gradient_table_3"
     table = draw_item(plan.item(name), context_with(plan, name, lambda run: 0.5 + run.seed / 10))
     cells = pd.DataFrame(table.rows, columns=table.columns).set_index(table.columns[0])
     columns = [f"CIFAR-10 (ours: scikit-learn digits), weights, {whose}" for whose in ("ours", "published")]
@@ -182,7 +183,8 @@ def test_published_values_do_not_pass_for_ours():
 
 
 def test_the_paper_agrees_with_itself():
-    plan, name = plan_of("paper"), "forward_gradient_agreement"
+    plan = plan_of("paper")
+    name = "forward_gradient_agreement"
     values = {run: float(cell.value) / 100 for cell in plan.item(name).cells for run in cell.runs}
     for sign, share in ((1, 1), (-1, 0)):
         cells = measure_agreement(context_with(plan, name, lambda run, sign=sign: sign * values[run.id]))

@@ -89,9 +89,14 @@ def test_curves_and_last_values() -> None:
     """
     curve = SOME.curve("consensus_distance", ["optim.lr"]).query("`optim.lr` == 0.1").drop(columns="optim.lr")
     assert curve.to_dict("list") == {
-        "metric": ["consensus_distance"] * 2, "step": [0, 10], "epoch": [0, 1], "mean": [5, 3], "low": [4, 2],
-        "high": [6, 4], "runs": [2, 2],
-    }  # fmt: skip
+        "metric": ["consensus_distance"] * 2,
+        "step": [0, 10],
+        "epoch": [0, 1],
+        "mean": [5, 3],
+        "low": [4, 2],
+        "high": [6, 4],
+        "runs": [2, 2],
+    }
     assert SOME.curve("nothing", ["rate"]).empty
     assert SOME.by_index("consensus_distance").loc[-1].tolist() == [3, 2, 4]
     assert frames({"a": [1.0]}, "x/y").parts("left", "right")[["left", "right"]].iloc[0].tolist() == ["x", "y"]
@@ -144,8 +149,11 @@ def test_mean_and_deviation(row: dict, text: str) -> None:
 
 TABLE = tabulate(
     pd.DataFrame({"n": [4, 16, 4], "name": ["a_b", "a_b", "χ₁"], "x": [0.5, None, 2.0], "word": ["u", "v", ""]}),
-    "{name}", {"n = {n}": number("x"), "word": "{word}".format_map}, corner="50 %", notes=["≥ 1."],
-)  # fmt: skip
+    "{name}",
+    {"n = {n}": number("x"), "word": "{word}".format_map},
+    corner="50 %",
+    notes=["≥ 1."],
+)
 
 
 def test_cells_stand_where_their_numbers_say() -> None:
@@ -192,8 +200,10 @@ def test_facts_and_footer() -> None:
     """
     runs = SOME.assign(
         **{"data.name": ["digits", "digits", None], "seed": [0, 1, 1], "commit": ["c0ffee00ff", None, "c0ffee00ff"]},
-        dirty=[False, True, False], memory_mb=100.0, wall_seconds=20.0,
-    )  # fmt: skip
+        dirty=[False, True, False],
+        memory_mb=100.0,
+        wall_seconds=20.0,
+    )
     start = "scale quick · no data set, scikit-learn digits · 2 seeds · 3 runs (1 diverged)"
     assert Context("acid_x", "t", "c", "quick", runs).footer == f"{start} · commit c0ffee00, unknown (modified)"
     assert facts(runs.runs, "quick", 5) == {
@@ -208,7 +218,9 @@ def test_facts_and_footer() -> None:
 
 def test_averagings_of_a_schedule_are_counted_per_gradient() -> None:
     """Worker 0 averages twice before its second gradient, one of these times with worker 1."""
-    kinds, i, j = [0, 1, 1, 0, 0], [0, 0, 0, 0, 1], [-1, 1, 2, -1, -1]
+    kinds = [0, 1, 1, 0, 0]
+    i = [0, 0, 0, 0, 1]
+    j = [-1, 1, 2, -1, -1]
     events = Schedule(3, np.array(kinds, np.uint8), np.arange(5.0), np.array(i), np.array(j))
     assert between_gradients(events).tolist() == [0, 2, 1]
 

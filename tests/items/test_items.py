@@ -33,25 +33,49 @@ from unlocked.tracking import reports
 from unlocked.training import runner
 
 ACID = {
-    "workers": [4], "largest": 4, "rates": [1.0, 2.0], "straggler_workers": 4, "horizon": 30, "engine_epochs": 1,
-    "engine_workers": 3, "engine_stretch": 4,
-    "released_workers": 4, "released_width": 0.03125, "released_epochs": 0.2, "large.workers": [4],
-    "large.most_workers": 4, "large.epochs": 1, "training.optim.epochs": 1, "training.evaluation.points": 4,
-    "training.evaluation.train_limit": 100, "strength_workers": [4], "disagreement": 20,
+    "workers": [4],
+    "largest": 4,
+    "rates": [1.0, 2.0],
+    "straggler_workers": 4,
+    "horizon": 30,
+    "engine_epochs": 1,
+    "engine_workers": 3,
+    "engine_stretch": 4,
+    "released_workers": 4,
+    "released_width": 0.03125,
+    "released_epochs": 0.2,
+    "large.workers": [4],
+    "large.most_workers": 4,
+    "large.epochs": 1,
+    "training.optim.epochs": 1,
+    "training.evaluation.points": 4,
+    "training.evaluation.train_limit": 100,
+    "strength_workers": [4],
+    "disagreement": 20,
     "learning_rates": [0.02, 0.05, 0.08],
-    "training.data.train_limit": 600, "training.data.test_limit": 100,
+    "training.data.train_limit": 600,
+    "training.data.test_limit": 100,
     "items.pure_gossip.needs": "[{grid: {study: averaging, method: [baseline, acid], graph: [ring, star], workers: 16,"
     " quadratic.horizon: 30, evaluation.points: 20}}]",
     "regimes.conv": "{model.name: conv, optim.epochs: 1}",
     "regimes.conv_clipped": "{model.name: conv, optim.epochs: 1, optim.clip: 1.0}",
     "regimes.batch_norm": "{model.name: resnet18, model.width: 0.0625, optim.epochs: 0.1, evaluation.points: 1}",
-}  # fmt: skip
+}
 FORWARD = {
-    "widths": [0.03125, 0.0625], "cost_width": 0.0625, "tangents": 2, "large.width": 0.03125,
-    "training.model.width": 0.0625, "training.data.train_limit": 64, "training.data.test_limit": 40,
-    "training.optim.batch_size": 32, "training.optim.epochs": 1, "training.evaluation.points": 2,
-    "training.evaluation.recalibration_batches": 1, "training.measure.batch_size": 16, "training.measure.batches": 1,
-}  # fmt: skip
+    "widths": [0.03125, 0.0625],
+    "cost_width": 0.0625,
+    "tangents": 2,
+    "large.width": 0.03125,
+    "training.model.width": 0.0625,
+    "training.data.train_limit": 64,
+    "training.data.test_limit": 40,
+    "training.optim.batch_size": 32,
+    "training.optim.epochs": 1,
+    "training.evaluation.points": 2,
+    "training.evaluation.recalibration_batches": 1,
+    "training.measure.batch_size": 16,
+    "training.measure.batches": 1,
+}
 SMALL = {"acid": ACID, "forward_gradient": FORWARD}
 ITEMS = {name: item for name, item in Plan("quick").items.items() if item.paper != CLAIMS}
 TWO_SEEDS = {
@@ -125,7 +149,8 @@ def test_every_item_has_its_files(small: Plan, built: dict[str, Files], name: st
 
     The JSON file has what reports show.
     """
-    item, files = small.item(name), built[name]
+    item = small.item(name)
+    files = built[name]
     assert sorted(files) == sorted(item.suffixes)
     assert all(path.stat().st_size > 50 for path in files.values())
     assert all(path.parts[-3:-1] == ("quick", item.paper) for path in files.values())
@@ -167,7 +192,8 @@ def test_tables_can_be_read_alone(small: Plan, built: dict[str, Files], name: st
 
     The LaTeX file has no unescaped special characters outside of formulas, and all its rows are terminated.
     """
-    markdown, latex = built[name]["md"].read_text(), built[name]["tex"].read_text()
+    markdown = built[name]["md"].read_text()
+    latex = built[name]["tex"].read_text()
     table = Table.from_json(about(built[name])["table"])
     assert table.markdown() in markdown
     assert len(table.rows) > 1
@@ -276,7 +302,8 @@ def test_communications_follow_the_papers_formulas(built: dict[str, Files]) -> N
     for name, rows in numbers.query("workers == 16").groupby("graph"):
         graph = topology.build(name, 16)
         laplacian = nx.laplacian_matrix(graph).toarray() / (1 + max(degree for _, degree in graph.degree))
-        values, inverse = np.linalg.eigvalsh(laplacian), np.linalg.pinv(laplacian, hermitian=True, rcond=1e-9)
+        values = np.linalg.eigvalsh(laplacian)
+        inverse = np.linalg.pinv(laplacian, hermitian=True, rcond=1e-9)
         theta = max(abs(1 - values[1]), abs(1 - values[-1]))
         chi2 = max(inverse[i, i] + inverse[j, j] - 2 * inverse[i, j] for i, j in graph.edges) / 2
         counts = len(graph.edges) / np.sqrt(1 - theta), np.sqrt(chi2 / values[1]) * laplacian.trace() / 2
@@ -324,7 +351,8 @@ def test_tables_of_the_engines(built: dict[str, Files], of: Of) -> None:
 
 def test_table_of_accuracies(built: dict[str, Files], of: Of) -> None:
     """Every cell has the mean and sample deviation over the seeds of its runs, printed in percent."""
-    numbers, frames = numbers_of(built["acid_table_4"]).query("workers == 4"), of("acid_table_4").frames
+    numbers = numbers_of(built["acid_table_4"]).query("workers == 4")
+    frames = of("acid_table_4").frames
     assert len(numbers) == len(GRAPH_ROWS)
     cells = cells_of(Table.from_json(about(built["acid_table_4"])["table"]))
     for row, (label, settings) in zip(numbers.itertuples(), GRAPH_ROWS.items(), strict=True):
@@ -354,7 +382,8 @@ def test_released_behaviours_are_compared_by_seed(built: dict[str, Files], of: O
 
 
 def test_weaker_momenta_are_compared_with_the_baseline_of_the_same_seed(built: dict[str, Files], of: Of) -> None:
-    rows, frames = numbers_of(built["acid_strength"]), of("acid_strength").frames
+    rows = numbers_of(built["acid_strength"])
+    frames = of("acid_strength").frames
     assert rows["condition"].unique().tolist() == ["iid", "Dirichlet", "iid, first come first served"]
     assert len(rows) == 3 * (1 + 2)
     frames = frames.select(data__partition="iid", pairing="poisson")
@@ -369,7 +398,8 @@ def test_weaker_momenta_are_compared_with_the_baseline_of_the_same_seed(built: d
 
 
 def test_the_gain_is_that_over_the_baseline_with_the_same_gradient_times(built: dict[str, Files], of: Of) -> None:
-    rows, frames = numbers_of(built["acid_length"]).set_index("variation"), of("acid_length").frames
+    rows = numbers_of(built["acid_length"]).set_index("variation")
+    frames = of("acid_length").frames
     assert rows.index.tolist() == [0.1, 1]
     for variation, row in rows.iterrows():
         own = frames.select(clock__variation=variation)
@@ -380,7 +410,8 @@ def test_the_gain_is_that_over_the_baseline_with_the_same_gradient_times(built: 
 
 
 def test_the_whole_grid_of_learning_rates_is_shown(built: dict[str, Files], of: Of) -> None:
-    rows, frames = numbers_of(built["acid_learning_rate"]), of("acid_learning_rate").frames
+    rows = numbers_of(built["acid_learning_rate"])
+    frames = of("acid_learning_rate").frames
     assert len(rows) == len(frames.runs) == 15
     ours = rows.query("row == 'A²CiD², c = 1/4' and learning_rate == 0.08")
     run = frames.select(strength=0.25, optim__lr=0.08)
@@ -419,7 +450,8 @@ def test_accuracy_is_that_of_the_runs(of: Of) -> None:
 @pytest.mark.parametrize(("number", "blocks"), [(2, 8), (7, 16)])
 def test_local_losses_are_those_of_the_probes_where_there_are_any(built, of, number, blocks):
     name = f"forward_gradient_figure_{number}"
-    rows, frames = numbers_of(built[name]).query("metric == 'test_loss'"), of(name).frames
+    rows = numbers_of(built[name]).query("metric == 'test_loss'")
+    frames = of(name).frames
     for target, guess, metric in (("global", "global", "probe_test_loss"), ("local", "local", "block_test_loss")):
         drawn = rows[(rows["target"] == target) & (rows["guess"] == guess)]
         assert drawn["block"].tolist() == list(range(blocks - 1))
@@ -455,10 +487,14 @@ def test_the_papers_items_survive_a_method_that_diverged(of, tmp_path, name):
     ("name", "row", "column", "settings"),
     [
         ("acid_table_4", "AR-SGD", "n = 4, ours", {"method": "allreduce"}),
-        ("forward_gradient_noise", "global target, random guess, weights", "Gaussian",
-         {"target": "global", "space": "weight", "distribution": "gaussian"}),
+        (
+            "forward_gradient_noise",
+            "global target, random guess, weights",
+            "Gaussian",
+            {"target": "global", "space": "weight", "distribution": "gaussian"},
+        ),
     ],
-)  # fmt: skip
+)
 def test_diverged_runs_are_shown(of: Of, name: str, row: str, column: str, settings: dict, tmp_path: Path) -> None:
     """If one of two seeds diverged, the cell shows the other's value and says so. If both did, it shows a dash."""
     context = of(name)

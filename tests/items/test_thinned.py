@@ -13,18 +13,36 @@ from unlocked.report.build import build
 from unlocked.training import runner
 
 ACID = {
-    "training.data.name": "digits", "training.data.augmentation": "none", "training.data.test_limit": 50,
-    "training.model.width": 0.03125, "training.optim.epochs": 0.75, "training.optim.batch_size": 16,
-    "training.optim.warmup_epochs": 0, "training.evaluation.points": 2, "training.evaluation.train_limit": 50,
-    "training.evaluation.worker_images": 20, "training.evaluation.recalibration_batches": 1, "points": 2,
-    "disagreement": 16, "deep_disagreement": 16, "regimes.mlp": "{model.name: mlp, model.width: 1}",
-}  # fmt: skip
+    "training.data.name": "digits",
+    "training.data.augmentation": "none",
+    "training.data.test_limit": 50,
+    "training.model.width": 0.03125,
+    "training.optim.epochs": 0.75,
+    "training.optim.batch_size": 16,
+    "training.optim.warmup_epochs": 0,
+    "training.evaluation.points": 2,
+    "training.evaluation.train_limit": 50,
+    "training.evaluation.worker_images": 20,
+    "training.evaluation.recalibration_batches": 1,
+    "points": 2,
+    "disagreement": 16,
+    "deep_disagreement": 16,
+    "regimes.mlp": "{model.name: mlp, model.width: 1}",
+}
 FORWARD = {
-    "widths": [0.03125, 0.0625], "large.data": "digits", "training.data.name": "digits", "training.model.width": 0.0625,
-    "training.data.augmentation": "none", "training.data.train_limit": 64, "training.data.test_limit": 40,
-    "training.optim.batch_size": 32, "training.optim.epochs": 1, "training.evaluation.points": 2,
-    "training.measure.batch_size": 16, "training.measure.batches": 1,
-}  # fmt: skip
+    "widths": [0.03125, 0.0625],
+    "large.data": "digits",
+    "training.data.name": "digits",
+    "training.model.width": 0.0625,
+    "training.data.augmentation": "none",
+    "training.data.train_limit": 64,
+    "training.data.test_limit": 40,
+    "training.optim.batch_size": 32,
+    "training.optim.epochs": 1,
+    "training.evaluation.points": 2,
+    "training.measure.batch_size": 16,
+    "training.measure.batches": 1,
+}
 SMALL = {"acid": ACID, "forward_gradient": FORWARD}
 OVERRIDES = ["seeds=[0]", *(f"{paper}.{key}={value}" for paper in SMALL for key, value in SMALL[paper].items())]
 

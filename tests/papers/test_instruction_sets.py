@@ -21,7 +21,8 @@ SETS = {"SSE41": ("sse4_1", "default"), "AVX2": ("avx2", "avx2"), "AVX512_CORE":
 PROCESSOR = Path("/proc/cpuinfo")  # exists on Linux only
 TOLERANCE = 0.01  # relative error of all gradients concatenated; rounding causes a quarter of this
 WIDTHS = (1 / 16, 1 / 8, 3 / 16, 1 / 4)  # as in the scales; from 1/4 on, every layer fills the widest vector registers
-BATCH, SIZE = 5, 16  # two threads have to share an image, and every strided layer halves its feature map
+BATCH = 5
+SIZE = 16  # two threads have to share an image, and every strided layer halves its feature map
 
 
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.long] * (name == "SSE41")) for name in SETS])
@@ -46,7 +47,8 @@ def nets() -> Iterator[tuple]:
     from unlocked.planning import config
     from unlocked.vision.networks import IN_BLOCKS
 
-    data, scale = SimpleNamespace(classes=10, channels=3, size=SIZE), config.load_scale("quick")
+    data = SimpleNamespace(classes=10, channels=3, size=SIZE)
+    scale = config.load_scale("quick")
     acid, forward = (config.RunFactory(PAPERS[paper], scale, {}) for paper in ("acid", "forward_gradient"))
     for width in WIDTHS:
         for name in ("conv", "resnet18", "resnet50"):

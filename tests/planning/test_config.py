@@ -34,7 +34,8 @@ def test_later_places_win(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
     """Each setting takes the last value given in: defaults, the paper's training.yaml, scale, overrides, grid point."""
     configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
     monkeypatch.setattr(config, "CONFIGS", configs)
-    training, scale = configs / "acid" / "training.yaml", configs / "scales" / "mine.yaml"
+    training = configs / "acid" / "training.yaml"
+    scale = configs / "scales" / "mine.yaml"
     training.write_text("optim: {momentum: 0.1, lr: 0.2, epochs: 3, batch_size: 16}\ndata: {name: digits}\n")
     scale.write_text("acid: {training: {optim: {lr: 0.3, epochs: 4, batch_size: 17}}}\n")
     overrides = ["acid.training.optim.epochs=5", "acid.training.optim.batch_size=18"]
@@ -212,7 +213,8 @@ def test_every_setting_but_the_runtime_is_in_the_id(kind: type[Run]) -> None:
     declared = dict(names(kind))
     for name, spec in declared.items():
         beside = {key: value for key, value in BESIDE.get(name, {}).items() if key in declared}
-        plain, changed = build(kind, nest(beside)).id, set()
+        plain = build(kind, nest(beside)).id
+        changed = set()
         for value in others(spec):
             try:
                 changed.add(build(kind, nest({**beside, name: value})).id)

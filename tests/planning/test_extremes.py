@@ -43,7 +43,8 @@ def numbers(cls: type[Settings]) -> Iterator[tuple[str, Spec]]:
 @pytest.mark.parametrize("cls", [*KINDS, *(paper.scale for paper in PAPERS.values()), ScaleHead])
 def test_every_number_has_a_range(cls: type[Settings]) -> None:
     for name, spec in numbers(cls):
-        low, high = (spec.rule.above, spec.rule.least), (spec.rule.below, spec.rule.most)
+        low = (spec.rule.above, spec.rule.least)
+        high = (spec.rule.below, spec.rule.most)
         assert any(bound is not None for bound in low), name
         assert any(bound is not None for bound in high), name
 
@@ -127,7 +128,8 @@ ODD = ["", "magic", "a{b}", "../up", "${nowhere}", "\n", "ü" * 300, [], [1], {}
 
 def value(spec: Spec) -> st.SearchStrategy[Any]:
     """Return a strategy for what a user could write: valid values, the ends of the range, and anything else."""
-    rule, inside = spec.rule, [spec.default] if isinstance(spec.default, (int, float, str)) else []
+    rule = spec.rule
+    inside = [spec.default] if isinstance(spec.default, (int, float, str)) else []
     inside += [bound for bound in (rule.above, rule.least, rule.below, rule.most) if bound is not None]
     if (allowed := rule.allowed()) is not None:
         inside += allowed
@@ -161,7 +163,8 @@ def test_any_settings_are_a_run_with_its_cost_or_one_line(asked: dict[str, Any])
         assert Path(run.id).name == run.id
         assert len(run.id) < 200
         assert config.run_from(yaml.safe_load(yaml.safe_dump(run.settings()))).hash == run.hash
-        cost, job = run.estimate(), resources.estimate_job([run])
+        cost = run.estimate()
+        job = resources.estimate_job([run])
         assert 0 <= cost.seconds < math.inf
         assert job.mem_mb > cost.memory_mb > 0
         resources.refuse_excess(run, run.processes)

@@ -153,7 +153,8 @@ def test_items_are_named_once_and_can_be_built(quick: Plan) -> None:
 def test_description_adds_up(quick: Plan) -> None:
     """`Plan.describe` returns plain JSON values for all papers or for one; its totals match the list of runs."""
     described = json.loads(json.dumps(quick.describe()))
-    total, runs = described["total"], described["runs"]
+    total = described["total"]
+    runs = described["runs"]
     assert total["items"] == len(described["items"]) == len(quick.items)
     assert total["runs"] == len(runs) == len(quick.runs)
     assert total["gradients"] == sum(run["gradients"] for run in runs)

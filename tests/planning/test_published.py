@@ -65,7 +65,8 @@ def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> No
     Their digest is the same as well, so that no table is made again.
     """
     write(GOOD)
-    values, digest = published.read_user_values("acid"), published.digest("acid", "table_4")
+    values = published.read_user_values("acid")
+    digest = published.digest("acid", "table_4")
     assert [value["value"] for value in values] == ["94.50"]
     lines = [
         "Accuracies;;;;;;;",
@@ -114,7 +115,8 @@ def test_published_values_stand_beside_ours(write: Write) -> None:
     """
     write("table_5,AR-SGD,n = 16,70,,p. 9,yes")
     assert published.add_published(TABLE, published.select_user_values("acid", "table_4")) == TABLE
-    unchecked, absent = "table_4,AR-SGD,n = 16,94.5,,p. 7,no", "table_4,AR-SGD,n = 64,94.1,,p. 7,yes"
+    unchecked = "table_4,AR-SGD,n = 16,94.5,,p. 7,no"
+    absent = "table_4,AR-SGD,n = 64,94.1,,p. 7,yes"
     write(GOOD, "table_5,AR-SGD,n = 16,70,,p. 9,yes", unchecked, absent)
     shown = published.add_published(TABLE, published.select_user_values("acid", "table_4"))
     assert shown.columns == ("accuracy", "n = 4", "n = 4, published", "n = 16")

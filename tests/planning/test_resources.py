@@ -18,7 +18,8 @@ def test_a_job_asks_for_more_than_its_estimate(tiny_run: Any) -> None:
     """A job requests memory for its largest run and time for all its runs, both with a margin, and more on a retry."""
     runs = [tiny_run(), tiny_run(workers=64)]
     costs = [run.estimate() for run in runs]
-    first, second = estimate_job(runs), estimate_job(runs, attempt=2)
+    first = estimate_job(runs)
+    second = estimate_job(runs, attempt=2)
     assert first.mem_mb > resources.MEMORY_MARGIN * max(cost.memory_mb for cost in costs)
     assert first.runtime * 60 > resources.TIME_MARGIN * sum(cost.seconds for cost in costs)
     assert (second.runtime, second.mem_mb > first.mem_mb) == (2 * first.runtime, True)
@@ -42,7 +43,7 @@ EXCESS: list[tuple[dict[str, Any], str]] = [
     (RESNET | {"optim.epochs": 10_000}, " d, more than 30 days"),
     (RESNET | {"optim.epochs": 500, "evaluation.points": 100_000}, " d, more than 30 days"),
     (RESNET | {"evaluation.recalibration_batches": 100_000, "evaluation.points": 20}, " d, more than 30 days"),
-]  # fmt: skip
+]
 
 
 @pytest.fixture

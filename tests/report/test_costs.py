@@ -17,7 +17,8 @@ from unlocked.store.integrity import folder_of
 
 HEADER = "s\th:m:s\tmax_rss\tmax_vms\tmax_uss\tmax_pss\tio_in\tio_out\tmean_load\tcpu_time\n"
 FEW = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4"]
-TRAINING, DRAWING = 120.0, 6.0  # seconds per run, and to draw each item
+TRAINING = 120.0  # seconds per run
+DRAWING = 6.0  # seconds to draw each item
 
 
 @pytest.fixture(scope="module")

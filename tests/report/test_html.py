@@ -69,7 +69,8 @@ def read(page: str) -> Reader:
 
 def test_every_item_and_claim_is_there(sources: Sources, read: Reader) -> None:
     """Each figure and table has a folded section with its title, caption and command, and all links have a target."""
-    ids, links = read.values("id"), read.values("href", "a")
+    ids = read.values("id")
+    links = read.values("href", "a")
     assert {item.name for item in sources.plan.items.values()} <= set(read.values("id", "details"))
     assert len(ids) == len(set(ids))
     for item in sources.plan.items.values():

@@ -61,7 +61,8 @@ def test_numbers_that_todays_figure_cannot_be_drawn_from(
     plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """If an older version lacked a column that is needed now, the shipped files are kept and one line says so."""
-    item, shipped = plan.item("acid_figure_1"), tmp_path / "shipped"
+    item = plan.item("acid_figure_1")
+    shipped = tmp_path / "shipped"
     known = item.stem(shipped, "reduced").parent
     known.mkdir(parents=True)
     for path in item.stem(FIGURES, "reduced").parent.glob("figure_1.*"):

@@ -89,7 +89,8 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
 
     They are in the plan's order, with their histories. A table in another place gets only the runs recorded here.
     """
-    own, names = tmp_path / "figures" / "quick" / "runs.csv", list(sources.plan.runs)
+    own = tmp_path / "figures" / "quick" / "runs.csv"
+    names = list(sources.plan.runs)
     own.parent.mkdir(parents=True)
     for there in (path, path.with_suffix(".zip")):
         shutil.copy(there, own.parent)
@@ -160,8 +161,12 @@ def test_elsewhere_the_spread_over_seeds_decides(
     Two seeds are too few to estimate the spread.
     """
     first = pd.read_csv(path).iloc[:1]
-    kept = pd.concat([first.assign(run=f"{first['run'][0]}{k}" * (k > 0) or first["run"][0],
-                                   test_accuracy=0.7 + k / 100) for k in range(seeds)])  # fmt: skip
+    kept = pd.concat(
+        [
+            first.assign(run=f"{first['run'][0]}{k}" * (k > 0) or first["run"][0], test_accuracy=0.7 + k / 100)
+            for k in range(seeds)
+        ]
+    )
     kept.to_csv(tmp_path / "runs.csv", index=False)
     for generation, named in (("another", "another"), (None, "of unknown generation")):
         here = first.assign(generation=generation, history="0" * 16, test_accuracy=0.7 + shift)

@@ -95,7 +95,8 @@ def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
     """
     made = fake_sources(tmp_path)
     runs_table.write(made, made.table_of_runs)
-    there, lost = made.plan.item("acid_figure_1"), made.plan.item("forward_gradient_width")
+    there = made.plan.item("acid_figure_1")
+    lost = made.plan.item("forward_gradient_width")
     for name in set(lost.runs) - set(there.runs):
         shutil.rmtree(folder_of(made.results, made.plan.runs[name]), ignore_errors=True)
     own = Sources(made.plan, made.results, made.figures)

@@ -109,7 +109,8 @@ def test_a_checkpoint_goes_on(
 def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
     """A record of a later version gives a one-line error; it is not treated as damaged, which would repeat the run."""
     folder = shutil.copytree(FOLDERS[-1], tmp_path / FOLDERS[-1].name)
-    run, summary = record.load(folder).run, read_stored_summary(folder)
+    run = record.load(folder).run
+    summary = read_stored_summary(folder)
     (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.FORMAT + 1}))
     for use in (lambda: record.load(folder), lambda: integrity.matches_run(folder, run)):
         with pytest.raises(DataError, match=r"has format 3, and this version reads 1 to 2: update unlocked$"):

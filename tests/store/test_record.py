@@ -216,7 +216,8 @@ def test_a_record_is_on_disk_before_it_is_one(run: Run, results: Path, monkeypat
 
     First the files are flushed to disk, then the summary's final name; only then is the checkpoint removed.
     """
-    folder, order = integrity.folder_of(results, run), []
+    folder = integrity.folder_of(results, run)
+    order = []
     record.partial_folder(folder).mkdir(parents=True)
     checkpoint = record.partial_folder(folder) / "checkpoint-0.pt"
     checkpoint.write_text("")
@@ -235,7 +236,8 @@ def test_a_record_is_on_disk_before_it_is_one(run: Run, results: Path, monkeypat
 def test_files_and_names_are_flushed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`flush` synchronizes all given files and folders with the disk, and leaves no file descriptor open."""
     (tmp_path / "file").write_text("content")
-    flushed, inodes = [], [path.stat().st_ino for path in (tmp_path / "file", tmp_path)]
+    flushed = []
+    inodes = [path.stat().st_ino for path in (tmp_path / "file", tmp_path)]
     monkeypatch.setattr(os, "fsync", lambda descriptor: flushed.append(os.fstat(descriptor).st_ino))
     before = len(os.listdir("/dev/fd"))
     integrity.flush(tmp_path / "file", tmp_path)

@@ -52,7 +52,8 @@ def tracked(tiny_run: MakeRun, data_of: Callable, tmp_path_factory: pytest.TempP
     """The record of a run that has an offline W&B run."""
     from unlocked.training import runner
 
-    run, results = tiny_run({"runtime.wandb": "offline"}), tmp_path_factory.mktemp("tracked")
+    run = tiny_run({"runtime.wandb": "offline"})
+    results = tmp_path_factory.mktemp("tracked")
     runner.train_one(run, results, data_of(run), ["acid_table_4"], None)
     return record.load(integrity.folder_of(results, run))
 
@@ -275,8 +276,10 @@ def test_an_upload_that_takes_too_long(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     """The record is written before the upload ends, and one line has the command that uploads the rest later."""
-    run, there = tiny_run({"runtime.wandb": "online"}), []
-    finished, stream = logger.finish_run, server.stream
+    run = tiny_run({"runtime.wandb": "online"})
+    there = []
+    finished = logger.finish_run
+    stream = server.stream
     monkeypatch.setattr(logger, "SECONDS_TO_UPLOAD", 1)
     monkeypatch.setattr(
         logger,
@@ -297,7 +300,8 @@ def test_an_upload_that_takes_too_long(
 
 def test_online_without_a_key_on_a_terminal(tiny_run: MakeRun, config_file: Callable, tmp_path: Path) -> None:
     """Without a key W&B does not prompt for one: the run is kept offline, and one line says so."""
-    run, (ours, theirs) = tiny_run({"runtime.wandb": "online"}), pty.openpty()
+    run = tiny_run({"runtime.wandb": "online"})
+    (ours, theirs) = pty.openpty()
     line = [sys.executable, "-m", "unlocked", "train", config_file(run), "--results", tmp_path]
     kept = {name: value for name, value in os.environ.items() if not name.startswith("WANDB_")}
     with wandb_server() as (address, _):

@@ -37,7 +37,8 @@ def test_no_file_has_a_secret(
 
     The W&B server cannot be reached during the run.
     """
-    drawn, token_bytes = [], secrets.token_bytes
+    drawn = []
+    token_bytes = secrets.token_bytes
 
     def remembered(count: int | None = None) -> bytes:
         drawn.append(token_bytes(count))

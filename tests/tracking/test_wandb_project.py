@@ -40,7 +40,9 @@ def three(made, tmp_path):
 
 
 def passes(run, condition):
-    key, op, value = condition["key"], condition["op"], condition["value"]
+    key = condition["key"]
+    op = condition["op"]
+    value = condition["value"]
     if key["name"] == "tags":
         return (value[0] in run["tags"]) == {"IN": True, "NIN": False}[op]
     assert (key["section"], op) == ("summary", "!=")
@@ -113,7 +115,8 @@ def test_a_diverged_run_is_uploaded_but_counts_in_no_mean(three, made, monkeypat
 @pytest.mark.parametrize(("losses", "rows", "waiting"), [(1, 2, 0), (2, 0, 1)])
 def test_a_run_that_is_marked_as_sent_but_did_not_arrive(three, monkeypatch, tmp_path, capsys, losses, rows, waiting):
     """It is sent again. If it is lost again, it waits for the next upload."""
-    name, ends = three.finished[0].run_id, []
+    name = three.finished[0].run_id
+    ends = []
     with wandb_here(monkeypatch, tmp_path) as server:
         receive = server.stream
 
@@ -161,7 +164,9 @@ def test_a_later_record_gets_its_own_wandb_run(three, made):
 
 def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
     """Otherwise a killed command would leave a run that is uploaded without its curves."""
-    (one,), seen, by_step = three.finished, [], logger.by_step
+    (one,) = three.finished
+    seen = []
+    by_step = logger.by_step
     monkeypatch.setattr(logger, "by_step", lambda rows: seen.append(sync.list_run_folders(one)) or by_step(rows))
     folder = sync.replay(one, three)
     assert (seen, sync.list_run_folders(one)) == ([[]], [folder])
@@ -183,7 +188,8 @@ def test_the_shipped_scale_has_all_runs_and_views(tmp_path):
 def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
     """The server gets every run of the shipped table, with all steps of its history and its final accuracy."""
     sources = Sources(Plan(scale), tmp_path / "results", FIGURES)
-    there, table = uploaded(sources, monkeypatch, tmp_path), read_runs(sources.table_of_runs)
+    there = uploaded(sources, monkeypatch, tmp_path)
+    table = read_runs(sources.table_of_runs)
     assert {*there} == {*table.index}
     for name, one in sources.mirrored.items():
         assert [row["_step"] for row in there[name]["history"]] == sorted({*one.history["step"]})

@@ -105,7 +105,8 @@ def test_one_section_per_item(sources: Sources, specs: dict[str, Spec], paper: s
     assert [block["type"] for block in sections["Claims"]][:2] == ["markdown-block", "panel-grid"]
     for item in sources.items(paper):
         own = sections[item.title]
-        pictures, followed = show(item, sources)["picture"] is not None, item in with_curves(sources, paper)
+        pictures = show(item, sources)["picture"] is not None
+        followed = item in with_curves(sources, paper)
         assert [block["type"] for block in own].count("panel-grid") == pictures + followed
         assert sources.plan.caption(item) in " ".join(words(block) for block in own if block["type"] == "paragraph")
         assert f"reproduce.py {item.name} " in json.dumps(own)
@@ -114,7 +115,8 @@ def test_one_section_per_item(sources: Sources, specs: dict[str, Spec], paper: s
 @pytest.mark.parametrize("paper", PAPERS)
 def test_panels_show_the_runs_with_the_items_tag(sources: Sources, specs: dict[str, Spec], paper: str) -> None:
     """Panels select runs by two tags, the item's name and the scale. No grid is empty."""
-    grids, followed = curves(specs[paper]), with_curves(sources, paper)
+    grids = curves(specs[paper])
+    followed = with_curves(sources, paper)
     assert len(grids) == len(followed) > 2
     for item, grid in zip(followed, grids, strict=True):
         (runs,) = grid["metadata"]["runSets"]
@@ -220,7 +222,9 @@ def test_figures_are_pictures_of_the_summary_run(specs: dict[str, Spec]) -> None
 @pytest.fixture
 def few(sources: Sources, tmp_path: Path) -> Sources:
     """Return sources with one recorded run, one shipped run, and one recorded run whose offline W&B run is damaged."""
-    first, shipped_one, last = sources.records[0], sources.records[1], sources.records[-1]
+    first = sources.records[0]
+    shipped_one = sources.records[1]
+    last = sources.records[-1]
     own = Sources(sources.plan, tmp_path / "results", tmp_path / "figures")
     shutil.copytree(sources.figures, own.figures)
     archive.pack([shipped_one], own.table_of_runs.with_suffix(".zip"))

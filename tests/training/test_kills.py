@@ -48,7 +48,8 @@ def family(process: subprocess.Popen) -> dict[str, list[psutil.Process]]:
     found: dict[str, list[psutil.Process]] = {"a job": [], "the warm process": [], "a fork": []}
     for child in psutil.Process(process.pid).children(recursive=True):
         with suppress(psutil.Error):
-            words, above = {*child.cmdline()}, {*child.parent().cmdline()}
+            words = {*child.cmdline()}
+            above = {*child.parent().cmdline()}
             kind = "a job" if {"unlocked", "train"} <= words else "the warm process" if "--serve" in words else ""
             if kind and words != above:
                 found[kind].append(child)
@@ -74,13 +75,17 @@ def strike(process: subprocess.Popen, kind: str) -> None:
 @pytest.mark.long
 def test_kills_change_nothing(tmp_path: Path, start: Callable) -> None:
     """After any number of kills, the next call produces results identical to those of an undisturbed workflow."""
-    calm, stormy, line = tmp_path / "calm", tmp_path / "stormy", workflow(*ITEMS)
+    calm = tmp_path / "calm"
+    stormy = tmp_path / "stormy"
+    line = workflow(*ITEMS)
     calm.mkdir()
     stormy.mkdir()
     assert finish(line, calm).returncode == 0
-    draws, kills = seeding.generator(0, "kills"), 0
+    draws = seeding.generator(0, "kills")
+    kills = 0
     while kills < KILLS:
-        process, kind = start(line, stormy), str(draws.choice(KINDS))
+        process = start(line, stormy)
+        kind = str(draws.choice(KINDS))
         with suppress(subprocess.TimeoutExpired):
             process.wait(timeout=float(draws.uniform(1, 9)))
         if process.returncode is None:
@@ -101,7 +106,8 @@ def test_kills_change_nothing(tmp_path: Path, start: Callable) -> None:
 def test_a_call_after_snakemake_alone_was_killed(tmp_path: Path, start: Callable) -> None:
     """If only Snakemake is killed, its jobs write checkpoints and end; the next call continues from these."""
     line = workflow("acid_figure_1", little=LITTLE.replace("epochs=60", "epochs=8"))
-    process, deadline = start(line, tmp_path), time.monotonic() + 120
+    process = start(line, tmp_path)
+    deadline = time.monotonic() + 120
     while not list(tmp_path.glob("results/quick/acid/*.partial/checkpoint-*.pt")):
         assert process.poll() is None
         assert time.monotonic() < deadline

@@ -26,8 +26,11 @@ class Walk:
     """A random walk with the interface of a training. At step `diverges` its position becomes infinite."""
 
     def __init__(self, spans: int = 3, steps: int = 40, diverges: int | None = None) -> None:
-        self.spans, self.steps, self.diverges = spans, steps, diverges
-        self.position, self.done = torch.zeros(2, dtype=torch.float64), 0
+        self.spans = spans
+        self.steps = steps
+        self.diverges = diverges
+        self.position = torch.zeros(2, dtype=torch.float64)
+        self.done = 0
 
     def length(self, span: int) -> int:
         return self.steps
@@ -130,11 +133,18 @@ def test_a_damaged_checkpoint_is_set_aside_and_the_run_starts_anew(
 @pytest.mark.parametrize(
     "changes",
     [
-        {"span": 3}, {"span": -1}, {"span": 0.5}, {"done": 41}, {"done": -1}, {"done": "1"},
-        {"training": {"position": torch.zeros(3), "done": 0}}, {"training": {}}, {"identity": None, "training": 1},
+        {"span": 3},
+        {"span": -1},
+        {"span": 0.5},
+        {"done": 41},
+        {"done": -1},
+        {"done": "1"},
+        {"training": {"position": torch.zeros(3), "done": 0}},
+        {"training": {}},
+        {"identity": None, "training": 1},
     ],
     ids=str,
-)  # fmt: skip
+)
 def test_a_checkpoint_that_does_not_fit_is_set_aside(
     walk: Callable[..., Record], results: Path, capsys: pytest.CaptureFixture[str], changes: dict[str, Any]
 ) -> None:
@@ -263,7 +273,9 @@ def test_checkpoints_come_in_time(
     walk: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, minutes: float, steps: int, checkpoints: int
 ) -> None:
     """Checkpoints are written at the requested interval, even if every span is shorter than the interval."""
-    ticks, saved, save = iter(range(10_000)), [], torch.save  # each reading of the clock is two minutes later
+    ticks = iter(range(10_000))  # each reading of the clock is two minutes later
+    saved = []
+    save = torch.save
     monkeypatch.setattr(loop, "time", SimpleNamespace(monotonic=lambda: 120.0 * next(ticks)))
     monkeypatch.setattr(torch, "save", lambda state, path: saved.append(save(state, path)))
     walk(Walk(spans=12, steps=steps), checkpoint_minutes=minutes)

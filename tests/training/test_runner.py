@@ -93,7 +93,8 @@ def test_data_are_loaded_once_and_before_any_training(
     Runs with the same data set are trained one after the other. A study without data loads none.
     """
     happened: list[Any] = []
-    load, train_one = runner.load_data, runner.train_one
+    load = runner.load_data
+    train_one = runner.train_one
 
     def loading(key: Any) -> Any:
         happened.append(dict(key).get("test_limit"))

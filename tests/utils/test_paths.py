@@ -82,7 +82,8 @@ def test_who_has_no_home_gets_one(
     mode: int, changed: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A missing home folder is replaced; a read-only one is kept, as it may hold keys, and only caches go elsewhere."""
-    home, environment = tmp_path / "home", {"HOME": str(tmp_path / "home")}
+    home = tmp_path / "home"
+    environment = {"HOME": str(tmp_path / "home")}
     if mode:
         home.mkdir()
     monkeypatch.setattr("os.environ", environment)

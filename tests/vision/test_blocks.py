@@ -58,7 +58,9 @@ def test_a_seed_fixes_the_weights_and_leaves_the_global_generator(kind: str) -> 
         return [p for p in drawn.parameters() if p.dim() > 1]
 
     kept = torch.get_rng_state()
-    one, same, other = draw(1), draw(1), draw(2)
+    one = draw(1)
+    same = draw(1)
+    other = draw(2)
     assert torch.equal(torch.get_rng_state(), kept)
     assert all(map(torch.equal, one, same))
     assert not any(map(torch.equal, one, other))
@@ -67,7 +69,8 @@ def test_a_seed_fixes_the_weights_and_leaves_the_global_generator(kind: str) -> 
 
 def test_published_shares_of_the_nets_flops() -> None:
     net = blocks.build("resnet18_8", seed=0)
-    shapes, values = [(3, 32, 32)], torch.zeros(1, 3, 32, 32)
+    shapes = [(3, 32, 32)]
+    values = torch.zeros(1, 3, 32, 32)
     for module in net.modules:
         values = module.eval()(values)
         shapes.append(tuple(values.shape[1:]))
@@ -148,7 +151,8 @@ def test_predsim_pools_to_at_most_2048_features(width: float, size: int, right: 
 def test_a_copy_has_the_architecture_and_not_the_weights_of_the_rest(model: str) -> None:
     net = blocks.build(model, channels=1, width=1 / 16, seed=0)
     copied = auxiliary.build_all("copy", net, classes=10, seed=0)[0]
-    rest, body = net.modules[1:].state_dict(), copied[:-1].state_dict()
+    rest = net.modules[1:].state_dict()
+    body = copied[:-1].state_dict()
     assert [v.shape for v in rest.values()] == [v.shape for v in body.values()]
     weights = [(a, b) for a, b in zip(rest.values(), body.values(), strict=True) if a.dim() == 4]
     assert weights

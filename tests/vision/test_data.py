@@ -88,7 +88,8 @@ def test_impossible_settings_are_named(refused, settings: dict[str, Any], part: 
 
 
 def test_limits_keep_a_fixed_sorted_subset() -> None:
-    whole, part = data.load("digits"), data.load("digits", train_limit=50, test_limit=7)
+    whole = data.load("digits")
+    part = data.load("digits", train_limit=50, test_limit=7)
     assert (len(part.train), len(part.test)) == (50, 7)
     rows = {bytes(image): i for i, image in enumerate(whole.train.images.numpy())}
     positions = [rows[bytes(image)] for image in part.train.images.numpy()]
@@ -97,7 +98,8 @@ def test_limits_keep_a_fixed_sorted_subset() -> None:
 
 
 def test_resizing_averages_areas() -> None:
-    whole, half = data.load("digits"), data.load("digits", size=4, augmentation="crop_flip")
+    whole = data.load("digits")
+    half = data.load("digits", size=4, augmentation="crop_flip")
     means = whole.test.images.double().unfold(2, 2, 2).unfold(3, 2, 2).mean((-1, -2))
     assert half.size == half.test.images.shape[2] == 4
     assert half.test.images.dtype == torch.uint8

@@ -70,10 +70,12 @@ def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (["cifar10/train-00000-of-00002.parquet", "cifar10/train-00001-of-00002.parquet"], "cifar10/test.parquet"),
         (["CIFAR-10/plain_text/train-00000-of-00001.parquet"], "CIFAR-10/plain_text/test-00000-of-00001.parquet"),
         (["cifar10/plain_text/train/0000.parquet"], "cifar10/plain_text/test/0000.parquet"),
-        (["datasets--uoft-cs--cifar10/snapshots/0b2714/data/train.parquet"],
-         "datasets--uoft-cs--cifar10/snapshots/0b2714/data/validation.parquet"),
+        (
+            ["datasets--uoft-cs--cifar10/snapshots/0b2714/data/train.parquet"],
+            "datasets--uoft-cs--cifar10/snapshots/0b2714/data/validation.parquet",
+        ),
     ],
-)  # fmt: skip
+)
 def test_parquet_of_the_hub(tmp_path: Path, train: list[str], test: str) -> None:
     """Shards are found wherever the hub's tools put them, and read in order. PNG images keep the original's pixels."""
     images = pictures(6)
@@ -117,7 +119,8 @@ def test_lost_files_of_a_table(tmp_path: Path, refused) -> None:
 
 def test_folders_of_classes_as_kaggle_ships_them(tmp_path: Path) -> None:
     """Classes have the order of CIFAR-10's own labels. The same pixels have the same checksum in any format."""
-    images, names = pictures(6), ["airplane", "airplane", "bird", "bird", "truck", "truck"]
+    images = pictures(6)
+    names = ["airplane", "airplane", "bird", "bird", "truck", "truck"]
     for part in ("train", "test"):
         for number, (pixels, name) in enumerate(zip(images, names, strict=True)):
             write_image(tmp_path / "cifar10" / "cifar10" / part / name / f"{number:04d}.png", pixels)
@@ -134,7 +137,8 @@ def test_tiny_imagenet(tmp_path: Path, refused) -> None:
 
     A copy with smaller images has their size, and asking for more pixels is an error.
     """
-    images, base = pictures(4, 64), tmp_path / "tiny-imagenet-200"
+    images = pictures(4, 64)
+    base = tmp_path / "tiny-imagenet-200"
     for number, name in enumerate(("n02", "n02", "n01", "n01")):
         write_image(base / "train" / name / "images" / f"{name}_{number}.JPEG", images[number], form="PNG")
         write_image(base / "val" / "images" / f"val_{number}.JPEG", images[number], form="PNG")
@@ -193,7 +197,8 @@ def test_imagenet32_and_fashion_mnist_of_the_hub(tmp_path: Path, monkeypatch: py
 
 def test_imagenet_of_the_hub_is_unpacked_once(tmp_path: Path) -> None:
     """The unpacked files contain exactly the hub's bytes."""
-    images, folder = pictures(4, 40), tmp_path / "imagenet-1k" / "data"
+    images = pictures(4, 40)
+    folder = tmp_path / "imagenet-1k" / "data"
     for part, form in (("train", "JPEG"), ("validation", "JPEG")):
         write_parquet(folder / f"{part}-00000-of-00001.parquet", images, [7, 2, 7, 0], "image", form)
     read = data.load("imagenet", tmp_path, size=16)
@@ -227,14 +232,21 @@ def test_imagenet_of_kaggle(tmp_path: Path, refused) -> None:
 
 
 LEFT_BEHIND = (
-    ".DS_Store", "._0.png", "Thumbs.db", "notes.txt", ".ipynb_checkpoints/0-checkpoint.png", "__MACOSX/._0.png",
-    "@eaDir/0.png", "lost+found/0.png",
-)  # fmt: skip
+    ".DS_Store",
+    "._0.png",
+    "Thumbs.db",
+    "notes.txt",
+    ".ipynb_checkpoints/0-checkpoint.png",
+    "__MACOSX/._0.png",
+    "@eaDir/0.png",
+    "lost+found/0.png",
+)
 
 
 def test_odd_files(tmp_path: Path) -> None:
     """Files left by operating systems and notebooks are ignored. Suffixes and colour modes of images may vary."""
-    grey, size = pictures(1)[0, ..., 0], {"cifar10": 32, "imagenet": 224}
+    grey = pictures(1)[0, ..., 0]
+    size = {"cifar10": 32, "imagenet": 224}
     for name, (part, held) in {"cifar10": ("train", "test"), "imagenet": ("train", "val")}.items():
         for place in (part, held, f"{part}/cat", f"{held}/dog"):
             for odd in LEFT_BEHIND:

@@ -84,7 +84,8 @@ def assert_costs_of_blocks(name, kind, shape, stem="small", auxiliary_width=None
         network = blocks.build(name, channels=shape[1], width=shape[3], stem=stem)
         heads = auxiliary.build_all(kind, network, classes=shape[0], size=shape[2], width=auxiliary_width)
         features = torch.empty(1, shape[1], shape[2], shape[2])
-    body, tops = [], []
+    body = []
+    tops = []
     for block, head in zip(network.modules, heads, strict=True):
         cost, features = measured(block, features)
         body.append(cost)

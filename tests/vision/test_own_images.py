@@ -208,7 +208,8 @@ def test_a_fifth_is_held_out_without_a_test_set(tmp_path, place):
     names = ["bus"] * 10 + ["car"] + ["train"] * 2
     for number, (name, pixels) in enumerate(zip(names, pictures(13), strict=True)):
         write_image(tmp_path / "pets" / f"{place}{name}" / f"{number}.png", pixels)
-    read, about = load("folder:pets", tmp_path), there("folder:pets", str(tmp_path))
+    read = load("folder:pets", tmp_path)
+    about = there("folder:pets", str(tmp_path))
     assert (read.test.labels.tolist(), read.copies) == ([0, 0, 2], "a fifth held out for testing")
     assert (about.train, about.test, about.classes) == (len(read.train), 3, 3)
     assert sorted(map(bytes, [*served(read.train), *served(read.test)])) == sorted(map(bytes, pictures(13)))

@@ -59,7 +59,8 @@ def write_batches(root: Path, names: list[str], first: int, last: int, protocol:
 def test_digits() -> None:
     from sklearn.datasets import load_digits
 
-    digits, about = data.load("digits"), data.DATASETS["digits"]
+    digits = data.load("digits")
+    about = data.DATASETS["digits"]
     assert (len(digits.train), len(digits.test)) == (about.train, about.test)
     assert torch.bincount(digits.test.labels).tolist() == pytest.approx([36] * 10, abs=1)
     images, _ = digits.train.batch(range(1437))
@@ -100,7 +101,8 @@ def test_fashion_mnist_as_published(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.undo()
     if not fashion_mnist.DEBIAN.is_dir():
         pytest.skip("Debian's package dataset-fashion-mnist is not installed")
-    read, about = data.load("fashion_mnist", tmp_path, download=False), data.DATASETS["fashion_mnist"]
+    read = data.load("fashion_mnist", tmp_path, download=False)
+    about = data.DATASETS["fashion_mnist"]
     assert (len(read.train), len(read.test)) == (about.train, about.test)
     assert torch.bincount(read.train.labels).tolist() == [6000] * 10
     values = read.train.images.double() / 255
@@ -129,7 +131,8 @@ def test_cifar10_is_read_as_torchvision_reads_it(tmp_path: Path, monkeypatch: py
 def test_cifar100_is_read_as_torchvision_reads_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refused) -> None:
     from torchvision.datasets import CIFAR100
 
-    folder, draws = tmp_path / "cifar-100-python", np.random.default_rng(0)
+    folder = tmp_path / "cifar-100-python"
+    draws = np.random.default_rng(0)
     folder.mkdir()
     for name in ("train", "test"):
         rows = draws.integers(0, 256, (2, 3072), dtype=np.uint8)
@@ -152,7 +155,8 @@ def test_imagenette_packed_and_unpacked(tmp_path: Path, monkeypatch: pytest.Monk
     from torchvision.datasets import Imagenette
 
     assert {Path(url).name: md5 for url, md5 in Imagenette._ARCHIVES.values()} == imagenette.ARCHIVES
-    folder, archive = tmp_path / "unpacked" / "imagenette2-160", tmp_path / "imagenette2-160.tgz"
+    folder = tmp_path / "unpacked" / "imagenette2-160"
+    archive = tmp_path / "imagenette2-160.tgz"
     for part in ("train", "val"):
         for number, name in enumerate(Imagenette._WNID_TO_CLASS):
             (folder / part / name).mkdir(parents=True)
@@ -218,32 +222,45 @@ def batch(shape: tuple[int, ...], labels: list, kind: type = np.uint8) -> bytes:
         (T10K, lambda content: gzip.compress(gzip.decompress(content)[:-3]), "damaged"),
         (T10K, lambda content: gzip.compress(b""), "damaged"),
         (T10K, lambda content: gzip.compress(b"\x89PNG" + gzip.decompress(content)[4:]), "IDX"),
-        *((IMAGENET32[9], lambda _, content=content: content, reason) for content, reason in (
-            (b"\x80\x02c_codecs\nencode\nX\x01\x00\x00\x00aX\x03\x00\x00\x00bz2\x86R.", "bz2"),
-            (b"", "damaged"),
-            (b"no pickle", "damaged"),
-            # a few bytes that would allocate gigabytes
-            (b"\x80\x04\x8e" + (3 << 30).to_bytes(8, "little") + b".", "damaged"),  # a string longer than the file
-            (b"\x80\x04\x95" + (3 << 30).to_bytes(8, "little") + b".", "damaged"),  # a frame longer than the file
-            (b"\x80\x02}r" + (1 << 30).to_bytes(4, "little") + b".", "room for"),  # a huge memo
-            (b"\x80\x02cnumpy\nndarray\nJ" + (3 << 29).to_bytes(4, "little") + b"\x85R.", "damaged"),
-            (b"\x80\x02cnumpy.core.multiarray\n_reconstruct\ncnumpy\nndarray\nJ" + (3 << 29).to_bytes(4, "little")
-             + b"\x85U\x01b\x87R.", "without content"),
-            (b"\x80\x02cnumpy.core.multiarray\nscalar\ncnumpy\ndtype\nU\x0bV3000000000\x85R\x85R.", "scalar"),
-            (batch((2, 3072), nested(30)), "whole numbers"),
-            (pickle.dumps({"data": nested(30), "labels": [1, 2]}), "damaged"),
-            (b"\x80\x02X" + (2).to_bytes(4, "little") + b"aaq\x00" + 99 * (
-                b"c_codecs\nencode\nh\x00U\x06latin1\x86R") + b".", "99 functions"),
-            (pickle.dumps({"labels": [1]}), "damaged"),
-            (pickle.dumps([1, 2]), "damaged"),
-            (batch((2, 3072), [1, 2], np.float32), "damaged"),
-            (batch((2, 3071), [1, 2]), "damaged"),
-            (batch((2, 3072), [1]), "damaged"),
-            (batch((2, 3072), [0, 1000]), "labels must be 1 to 1000"),
-            (batch((2, 3072), [1, 2])[:-900], "damaged"),
-        )),
+        *(
+            (IMAGENET32[9], lambda _, content=content: content, reason)
+            for content, reason in (
+                (b"\x80\x02c_codecs\nencode\nX\x01\x00\x00\x00aX\x03\x00\x00\x00bz2\x86R.", "bz2"),
+                (b"", "damaged"),
+                (b"no pickle", "damaged"),
+                # a few bytes that would allocate gigabytes
+                (b"\x80\x04\x8e" + (3 << 30).to_bytes(8, "little") + b".", "damaged"),  # a string longer than the file
+                (b"\x80\x04\x95" + (3 << 30).to_bytes(8, "little") + b".", "damaged"),  # a frame longer than the file
+                (b"\x80\x02}r" + (1 << 30).to_bytes(4, "little") + b".", "room for"),  # a huge memo
+                (b"\x80\x02cnumpy\nndarray\nJ" + (3 << 29).to_bytes(4, "little") + b"\x85R.", "damaged"),
+                (
+                    b"\x80\x02cnumpy.core.multiarray\n_reconstruct\ncnumpy\nndarray\nJ"
+                    + (3 << 29).to_bytes(4, "little")
+                    + b"\x85U\x01b\x87R.",
+                    "without content",
+                ),
+                (b"\x80\x02cnumpy.core.multiarray\nscalar\ncnumpy\ndtype\nU\x0bV3000000000\x85R\x85R.", "scalar"),
+                (batch((2, 3072), nested(30)), "whole numbers"),
+                (pickle.dumps({"data": nested(30), "labels": [1, 2]}), "damaged"),
+                (
+                    b"\x80\x02X"
+                    + (2).to_bytes(4, "little")
+                    + b"aaq\x00"
+                    + 99 * (b"c_codecs\nencode\nh\x00U\x06latin1\x86R")
+                    + b".",
+                    "99 functions",
+                ),
+                (pickle.dumps({"labels": [1]}), "damaged"),
+                (pickle.dumps([1, 2]), "damaged"),
+                (batch((2, 3072), [1, 2], np.float32), "damaged"),
+                (batch((2, 3071), [1, 2]), "damaged"),
+                (batch((2, 3072), [1]), "damaged"),
+                (batch((2, 3072), [0, 1000]), "labels must be 1 to 1000"),
+                (batch((2, 3072), [1, 2])[:-900], "damaged"),
+            )
+        ),
     ],
-)  # fmt: skip
+)
 def test_damaged_files_are_named(
     tmp_path: Path, refused, file: str, damage: Callable[[bytes], bytes], reason: str
 ) -> None:

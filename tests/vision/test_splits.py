@@ -81,7 +81,8 @@ def test_groups_equal_single_batches_bit_for_bit(groups: int, size: int, first: 
 
 
 def test_the_seed_alone_decides_and_the_global_generator_is_left_alone() -> None:
-    split, state = small_split(), torch.get_rng_state()
+    split = small_split()
+    state = torch.get_rng_state()
     first = split.batch(range(20), 1)[0]
     assert not torch.equal(first, split.batch(range(20), 2)[0])
     assert torch.equal(first, split.batch(range(20), 1)[0])
@@ -143,7 +144,8 @@ def test_random_boxes_fit_and_spread() -> None:
     assert min(top.min(), left.min()) >= 0
     assert (top + rows <= 50).all()
     assert (left + columns <= 80).all()
-    area, aspect = rows * columns / 4000, columns / rows
+    area = rows * columns / 4000
+    aspect = columns / rows
     assert 0.07 < area.min() < 0.12
     assert area.max() > 0.8
     assert 0.7 < aspect.min() < 0.8
@@ -152,7 +154,8 @@ def test_random_boxes_fit_and_spread() -> None:
 
 
 def test_imagenet_limits_and_checksum(imagenet: Path) -> None:
-    whole, part = data.load("imagenet", imagenet), data.load("imagenet", imagenet, train_limit=5, test_limit=2)
+    whole = data.load("imagenet", imagenet)
+    part = data.load("imagenet", imagenet, train_limit=5, test_limit=2)
     assert isinstance(part.train, StreamedSplit)
     assert (len(part.train), len(part.test)) == (5, 2)
     assert part.train.labels.tolist() == [int(Path(file).parent.name[2]) - 1 for file in part.train.files]

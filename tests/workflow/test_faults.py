@@ -51,7 +51,8 @@ def long_run(tiny_run: Callable[..., Run]) -> Run:
 @pytest.fixture
 def call(long_run: Run, config_file: Callable, start_command: Callable, results: Path) -> Iterator[Callable]:
     """Return a function that starts `unlocked train` for the long run; processes left at the end are killed."""
-    path, started = config_file(long_run), []
+    path = config_file(long_run)
+    started = []
 
     def start() -> subprocess.Popen:
         started.append(start_command("train", path, "--results", results))
@@ -165,7 +166,8 @@ def test_a_full_disk_is_one_line_and_loses_nothing(
 
     Once there is space again, the next call produces identical results.
     """
-    there, results = [tiny_run(seed=seed) for seed in (0, 1)], small_disk / "results"
+    there = [tiny_run(seed=seed) for seed in (0, 1)]
+    results = small_disk / "results"
     runner.train(there[:1], results)
     earlier = {path: path.read_bytes() for path in integrity.folder_of(results, there[0]).iterdir() if path.is_file()}
     filler = fill(small_disk)
@@ -189,7 +191,8 @@ def test_a_workflow_on_a_full_disk_is_one_line_and_loses_nothing(
     Once there is space again, the next call produces identical results.
     """
     little = LITTLE.replace("epochs=60", "epochs=3")
-    settings, there = (f"results={small_disk / 'results'}",), tiny_run()
+    settings = (f"results={small_disk / 'results'}",)
+    there = tiny_run()
     runner.train([there], small_disk / "results")
     folder = integrity.folder_of(small_disk / "results", there)
     earlier = {path: path.read_bytes() for path in folder.iterdir() if path.is_file()}

@@ -99,13 +99,15 @@ def test_what_has_a_record_that_holds_is_not_made_again(plan: Plan, call: MakeCa
 
 def test_a_figure_follows_records_that_were_copied(plan: Plan, call: MakeCall, results: Path) -> None:
     """A figure is drawn again if records were copied here after it was drawn, even if they kept older times."""
-    item, figure = plan.item("acid_figure_1"), results / "figure_1.pdf"
+    item = plan.item("acid_figure_1")
+    figure = results / "figure_1.pdf"
     results.mkdir(exist_ok=True)
     figure.touch()
     os.utime(figure, (1, 1))
     for name in item.runs:
         os.utime(finish(plan.runs[name], results) / "summary.json", (0, 0))
-    first, second = call(), call()
+    first = call()
+    second = call()
     first.needs_of_item(item, [str(figure)])(None)
     assert first.workflow.dag.forcefiles == {str(figure)}
     os.utime(figure, (2**32, 2**32))

@@ -57,9 +57,18 @@ def test_a_wrong_name_is_one_line(line: str, nearest: str | None) -> None:
 
 @pytest.mark.parametrize(
     "line",
-    ["", "all", "acid_figure_5 claims report", "--cores 2 acid", "results/quick/report.html", "--profile acid_cluster",
-     "-n", "train --config results=acid_results", "acid --config scale=reduced set=seeds=[0]"],
-)  # fmt: skip
+    [
+        "",
+        "all",
+        "acid_figure_5 claims report",
+        "--cores 2 acid",
+        "results/quick/report.html",
+        "--profile acid_cluster",
+        "-n",
+        "train --config results=acid_results",
+        "acid --config scale=reduced set=seeds=[0]",
+    ],
+)
 def test_right_names_are_left_alone(line: str) -> None:
     assert targets.explain_unknown(line.split(), ROOT) is None
 

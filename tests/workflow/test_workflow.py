@@ -228,7 +228,8 @@ def test_the_report_is_one_file(built: Path, snakemake: Snakemake) -> None:
 
 def test_a_shipped_scale_is_drawn_again(project: Path, snakemake: Snakemake) -> None:
     """With `reuse=shipped` a figure is drawn from its own shipped files, without any run; its data stay the same."""
-    shipped, own = config.ROOT / "paper_figures" / "reduced", project / "paper_figures" / "reduced"
+    shipped = config.ROOT / "paper_figures" / "reduced"
+    own = project / "paper_figures" / "reduced"
     (own / "acid").mkdir(parents=True)
     for path in (shipped / "runs.csv", *(shipped / "acid").glob("figure_1.*")):
         shutil.copy(path, own / path.relative_to(shipped))

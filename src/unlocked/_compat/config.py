@@ -19,9 +19,21 @@ from unlocked.planning.config import run_from_file as from_file
 from unlocked.settings import flatten
 
 __all__ = [
-    "CONFIGS", "PAPERS", "ROOT", "config_hash", "defaults", "flatten", "from_dotlist", "from_file", "identity",
-    "load_scale", "number", "resolve", "run_id", "scale_names",
-]  # fmt: skip
+    "CONFIGS",
+    "PAPERS",
+    "ROOT",
+    "config_hash",
+    "defaults",
+    "flatten",
+    "from_dotlist",
+    "from_file",
+    "identity",
+    "load_scale",
+    "number",
+    "resolve",
+    "run_id",
+    "scale_names",
+]
 
 
 class Defaults(RunFactory):

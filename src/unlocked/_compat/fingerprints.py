@@ -1,4 +1,4 @@
-"""Old."""
+"""What earlier releases offered for comparing fingerprints."""
 
 from typing import Any
 

@@ -26,7 +26,8 @@ class Tracer(fx.Tracer):
 
 def traced(whole: nn.Module, cuts: Sequence[str]) -> fx.Graph:
     """Return the model's graph. Raises `SettingError` if it cannot be traced, or depends on the training mode."""
-    model, graphs = type(whole.model).__name__, []
+    model = type(whole.model).__name__
+    graphs = []
     modes = {part: part.training for part in whole.modules()}
     try:
         for training in (True, False):

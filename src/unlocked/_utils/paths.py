@@ -48,7 +48,7 @@ def writable_path(path: Path) -> Path:
 
 
 def current_path(path: Path) -> Path:
-    """Return the version of `path` that a command has written (see `writable_path`), or `path` itself if there is none."""
+    """Return the version of `path` that a command has written (`writable_path`), or else `path` itself."""
     return writable_path(path) if writable_path(path).exists() else path
 
 

@@ -30,7 +30,8 @@ from unlocked.planning.schema import Part
 from unlocked.settings import flatten
 from unlocked.store import migrations
 
-INCONCLUSIVE, NOT_RUN = "inconclusive", "not run"
+INCONCLUSIVE = "inconclusive"
+NOT_RUN = "not run"
 NO_DIFFERENCE = "no difference"  # the effect lies within the margin around the threshold
 PIPELINE_CHECK = "pipeline check"  # too few seeds for a verdict; only shows that the statistic can be computed
 LATER: dict[str, Any] = {  # columns that older tables lack, with the value of an empty cell
@@ -44,9 +45,27 @@ LATER: dict[str, Any] = {  # columns that older tables lack, with the value of a
     "claim_printed_verdict": "",
 }
 COLUMNS = (
-    "id", "paper", "kind", "part", "claim", "source", "statistic", "conditions", "effect", "low", "high", "n",
-    "threshold", "p", "verdict", "reason", "claim_verdict", "unit", "limit", *LATER,
-)  # fmt: skip
+    "id",
+    "paper",
+    "kind",
+    "part",
+    "claim",
+    "source",
+    "statistic",
+    "conditions",
+    "effect",
+    "low",
+    "high",
+    "n",
+    "threshold",
+    "p",
+    "verdict",
+    "reason",
+    "claim_verdict",
+    "unit",
+    "limit",
+    *LATER,
+)
 HEADER = ("id", "statement", "effect [95 % interval]", "n", "claimed", "verdict")
 IN_THE_PAPER = f"cells{PUBLISHED}"  # header of the column with the verdicts on the paper's own numbers
 KINDS = {  # prefix of a claim's sentence, by kind
@@ -135,7 +154,8 @@ def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
     refuted = alone | dict(zip(must_hold, inference.holm([alone[name] for name in must_hold]), strict=True))
     rows = []
     for name, part in claim.parts.items():
-        (effect, none), holds = effects[name], effects[name][0].inside(*bounds(part))
+        (effect, none) = effects[name]
+        holds = effects[name][0].inside(*bounds(part))
         about: dict[str, Any] = {"part": name, "statistic": part.says, "unit": part.unit, "threshold": threshold(part)}
         about |= {"effect": effect.value, "low": effect.low, "high": effect.high, "n": effect.n, "p": holds}
         about |= {"verdict": none or verdict(effect, part, holds, refuted[name]), "limit": part.limit}
@@ -162,7 +182,8 @@ def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
     """Judge claims by those of their runs that are in `frames`; returns one row per part, with `COLUMNS`."""
     rows = []
     for name, claim in claims.items():
-        own, parts = claim.config, judge_claim(claim, Evidence.of(claim.runs, frames))
+        own = claim.config
+        parts = judge_claim(claim, Evidence.of(claim.runs, frames))
         about = {"id": name, "conditions": conditions(claim)}
         about |= {key: getattr(own, key) for key in ("paper", "kind", "claim", "source")}
         about["claim_verdict"] = combine_verdicts(part["verdict"] for part in parts if not part["limit"])
@@ -174,7 +195,8 @@ def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
 
 def conditions(claim: Claim) -> str:
     """Return the claim's conditions as text, with the values that its runs have for the claim's `settings`."""
-    stated, values = " ".join(f"{claim.config.conditions} {claim.config.note}".split()), []
+    stated = " ".join(f"{claim.config.conditions} {claim.config.note}".split())
+    values = []
     runs = [flatten(run.identity()) for run in claim.runs.values()]
     for key in claim.config.settings if runs else ():
         present: set[Any] = {run[key] for run in runs if key in run}
@@ -311,7 +333,8 @@ def as_table(rows: pd.DataFrame) -> Table:
     cells: list[tuple[str, ...]] = []
     notes = []
     for parts in by_claim(rows):
-        claim, parts = parts[0], list({(label_part(part), part["claimed"]): part for part in parts}.values())
+        claim = parts[0]
+        parts = list({(label_part(part), part["claimed"]): part for part in parts}.values())
         parts.sort(key=lambda part: bool(part["limit"]))
         theirs = claim["claim_printed_verdict"] or NONE
         cells.append((claim["id"], statement(claim), "", "", "", claim["claim_verdict"], theirs))

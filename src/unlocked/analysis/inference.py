@@ -98,7 +98,8 @@ def holm(chances: Sequence[float]) -> list[float]:
 
     This limits the probability that any of the tests is significant by chance.
     """
-    count, order = len(chances), np.argsort(chances, kind="stable")
+    count = len(chances)
+    order = np.argsort(chances, kind="stable")
     adjusted = np.empty(count)
     adjusted[order] = np.maximum.accumulate(np.asarray(chances)[order] * np.arange(count, 0, -1))
     return np.minimum(adjusted, 1.0).tolist()

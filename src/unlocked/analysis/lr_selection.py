@@ -55,7 +55,7 @@ def choose_rate(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
 
 
 def renew_choice(cell: Cell, names: list[str], frames: Frames) -> dict[str, Any]:
-    """Return the entry of a cell as `choose_rate` does, but keep a settled entry if some of its runs are missing here."""
+    """Return a cell's entry as `choose_rate` does, but keep a settled entry if some of its runs are missing here."""
     if cell.choice and cell.choice.settled and frames.runs.index.isin(names).sum() != len(names):
         return plain(cell.choice)
     return choose_rate(cell, names, frames)
@@ -101,7 +101,8 @@ def refuse_without_runs(plan: Plan, frames: Frames) -> None:
 
 def format_choices(made: dict[str, dict[str, Any]]) -> str:
     """Return a table of the choices, followed by a sentence on those that are not settled yet."""
-    rows, open_cells = [], []
+    rows = []
+    open_cells = []
     for paper, cells in made.items():
         for name, choice in cells.items():
             grid = ", ".join(f"{rate:g}: {NONE if value is None else value}" for rate, value in choice["grid"].items())

@@ -16,7 +16,8 @@ from unlocked.items.cell import TableCell, matches
 from unlocked.planning.schema import Part
 from unlocked.vision.data import DATASETS
 
-SUPPORTED, NOT_SUPPORTED = "supported", "not supported"
+SUPPORTED = "supported"
+NOT_SUPPORTED = "not supported"
 MIXED = "mixed"  # holds on some of the paper's data sets
 FIGURE_ONLY = "figure only"  # the paper prints no numbers
 WORST_FIRST = (NOT_SUPPORTED, MIXED, SUPPORTED, FIGURE_ONLY, "")

@@ -175,7 +175,9 @@ def is_paired(name: str) -> bool:
 
 
 def over_seeds(function: Callable[..., float], log: bool, evidence: Evidence, **arguments: Any) -> Effect:
-    values, missing, diverged = [], [], []
+    values = []
+    missing = []
+    diverged = []
     for seed in evidence.frames.values("seed"):
         own = evidence.frames.select(seed=seed)
         try:
@@ -214,7 +216,8 @@ def ratio(evidence: Evidence, *, measure: str, of: Settings, to: Settings, again
     """
     if measure != "time_to_loss":
         return quotient(evidence.value(measure, of), evidence.value(against or measure, to))
-    slow, fast = evidence.one(of), evidence.one(to)
+    slow = evidence.one(of)
+    fast = evidence.one(to)
     if slow.diverged or fast.diverged:
         return quotient(*(math.inf if run.diverged else 1.0 for run in (slow, fast)))
     loss = SLACK * max(measures.lowest(run).iloc[0] for run in (slow, fast))  # both runs reach this loss
@@ -275,10 +278,12 @@ def find_pairs(
     Raises:
         Unlike: if there is no such pair.
     """
-    of, to = dict(of or {}), dict(to or {})
+    of = dict(of or {})
+    to = dict(to or {})
     if along:
         values: list[Any] = [own[along] for own in experiments.values() if own.get(along) is not None]
-        of[along], to[along] = max(values, default=None), min(values, default=None)
+        of[along] = max(values, default=None)
+        to[along] = min(values, default=None)
     shared = [key for key in over if key not in of and key not in to]
 
     def agree(first: Settings, second: Settings) -> bool:
@@ -385,7 +390,8 @@ def communication_exponent(_evidence: Evidence, *, graph: str, sizes: Sequence[i
 
 
 def _fit_exponent(sizes: Sequence[int], values: Sequence[float]) -> Effect:
-    fit, freedom = scipy.stats.linregress(np.log(sizes), np.log(values)), len(sizes) - 2
+    fit = scipy.stats.linregress(np.log(sizes), np.log(values))
+    freedom = len(sizes) - 2
     error = max(float(fit.stderr), ROUNDING)
     low, high = scipy.stats.t.interval(CONFIDENCE, freedom, loc=fit.slope, scale=error)
     numbers = (float(fit.slope), float(low), float(high), len(sizes))

@@ -62,7 +62,8 @@ def effects(numbers: pd.DataFrame, _: Context) -> Canvas:
     sides = [*map(claims.read_bounds, shown["threshold"])]
     drawn = shown.assign(least=[low for low, _ in sides], most=[high for _, high in sides])
     panels = {unit: drawn[drawn["unit"] == unit] for unit in AXIS if unit in set(drawn["unit"])}
-    height, ratios = 0.15 * len(drawn) + 0.36 * len(panels), [len(rows) + 0.4 for rows in panels.values()]
+    height = 0.15 * len(drawn) + 0.36 * len(panels)
+    ratios = [len(rows) + 0.4 for rows in panels.values()]
     figure, axes = style.new(len(panels), 1, height=height, squeeze=False, height_ratios=ratios)
     for ax, (unit, rows) in zip(axes[:, 0], panels.items(), strict=True):
         draw_panel(ax, rows, unit)

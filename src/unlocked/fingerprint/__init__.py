@@ -31,10 +31,7 @@ from unlocked.fingerprint.normal_form import NormalForm
 from unlocked.fingerprint.source_index import LOOSE, Definition, Entry, SourceIndex
 
 # Modules that handle settings and results but take no part in computing results.
-CARRIERS = (
-    "errors", "settings", "fingerprint", "known_answers", "older_code", "source", "written", "registry", "console",
-    "papers.run",
-)  # fmt: skip
+CARRIERS = ("errors", "settings", "fingerprint", "registry", "_utils", "papers.run")
 LOADER = "unlocked.vision.data.load"  # loads the data of trainings
 SAME = Path(__file__).with_name("same_results.json")  # written by `unlocked plan --same-results`
 KIND = "c2-"  # prefix of fingerprints; older ones have none and are digests of whole files
@@ -80,7 +77,9 @@ class Code:
     def _reached(self, start: Definition | Entry, without: frozenset[str]) -> Reached:
         """Return a definition or entry with everything that it uses, except the definitions in `without`."""
         first = self.written(start)
-        texts, places, picks = {first.text}, set(first.uses), set(first.picks)
+        texts = {first.text}
+        places = set(first.uses)
+        picks = set(first.picks)
         waiting = [*places]
         while waiting:
             place = waiting.pop()

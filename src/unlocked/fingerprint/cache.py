@@ -1,6 +1,6 @@
 """Caches what `fingerprint` finds out about the source code, because reading it takes a second or two at every start.
 
-For example, the answer to the question "function unlocked.papers.acid.items.figures.figure_1" is the digest of that function.
+For example, the answer to the question "function unlocked.items.output.save" is the digest of that function.
 The answers are stored in a file in the user's cache folder. Its name contains a digest of all source files and of
 Python's version, so that after an edit everything is computed again. The folder can be deleted at any time. If it
 cannot be written, nothing is stored.
@@ -35,7 +35,8 @@ class Answers:
     """Cached answers to questions about the modules in a folder."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.path = folder, cache_path(folder)
+        self.folder = folder
+        self.path = cache_path(folder)
         self.known = self.read()
         self.new: dict[str, Any] = {}
         atexit.register(self.keep)

@@ -45,7 +45,8 @@ def gives_same_results(provenance: Mapping[str, Any], run: Run) -> bool:
     recorded = str(provenance["code"])
     if recorded == run.code:
         return True
-    today, known = fingerprint.parts(*run.entries, **run.code_behind), table()
+    today = fingerprint.parts(*run.entries, **run.code_behind)
+    known = table()
     if recorded in known["codes"] and today.keys() <= known["parts"].keys():
         return today.items() <= parts_then(known["codes"].index(recorded))
     # the digests are compared because the record may have been made with uncommitted changes

@@ -58,7 +58,8 @@ class Writer:
     """
 
     def __init__(self, source: SourceIndex, module: Module) -> None:
-        self.source, self.module = source, module
+        self.source = source
+        self.module = module
         self.words: list[str] = []
         self.uses: set[Definition] = set()
         self.picks: set[Definition] = set()
@@ -99,7 +100,8 @@ class Writer:
         adding = [call for _, call in self.source.registries(self.module, node)]
         self.named_otherwise(*(part for call in adding for part in getattr(call, "keywords", [])))
         self.write([one for one in node.decorator_list if one not in adding])
-        outside, self.local = self.local, self.local | set(local_names(node))
+        outside = self.local
+        self.local = self.local | set(local_names(node))
         self.fields(ast.FunctionDef(node.name, node.args, node.body, []))
         self.local = outside
 
@@ -136,7 +138,8 @@ class Writer:
 
     def Subscript(self, node: ast.Subscript) -> None:
         """Write a subscript. `REGISTRY[choose(what, name, REGISTRY)]` uses only the entry that a setting names."""
-        call, registry = node.slice, node.value
+        call = node.slice
+        registry = node.value
         chosen = isinstance(call, ast.Call) and isinstance(call.func, ast.Name) and call.func.id == "choose"
         place = self.source.place(self.module.names.get(registry.id, "")) if isinstance(registry, ast.Name) else None
         if isinstance(call, ast.Call) and chosen and place:
@@ -151,9 +154,11 @@ class Writer:
 
     def Attribute(self, node: ast.Attribute) -> None:
         """Write `module.function` as the function, however it was imported, and other attributes as they are."""
-        parts, value = [node.attr], node.value
+        parts = [node.attr]
+        value = node.value
         while isinstance(value, ast.Attribute):
-            parts, value = [value.attr, *parts], value.value
+            parts = [value.attr, *parts]
+            value = value.value
         if isinstance(value, ast.Name):
             self.refer([value.id, *parts])
         else:

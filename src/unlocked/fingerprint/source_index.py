@@ -19,10 +19,8 @@ from typing import NamedTuple
 
 PACKAGE = "unlocked"
 INNER = ("body", "orelse", "handlers", "finalbody", "cases")  # fields of a statement that can contain statements
-WHOLE, LOOSE = (
-    "*",
-    "",
-)  # names of a `Definition`: the whole module; its statements that neither define nor register anything
+WHOLE = "*"  # name of a `Definition` that stands for the whole module
+LOOSE = ""  # name of one that stands for a module's statements that neither define nor register anything
 
 
 def git(*words: str) -> bytes | None:
@@ -96,7 +94,8 @@ class Module:
     """A parsed source file."""
 
     def __init__(self, name: str, path: Path) -> None:
-        self.name, self.path = name, path
+        self.name = name
+        self.path = path
         self.text = path.read_text(encoding="utf-8")
 
     @cached_property
@@ -176,7 +175,8 @@ class SourceIndex:
         lengths = (length for length in range(len(parts), 0, -1) if self.find(".".join(parts[:length])))
         if (length := next(lengths, 0)) == 0:
             return None
-        module, rest = self.module(".".join(parts[:length])), parts[length:]
+        module = self.module(".".join(parts[:length]))
+        rest = parts[length:]
         if not rest or rest[0] not in module.names:
             return Definition(module.name, WHOLE)
         if rest[0] in module.definitions:

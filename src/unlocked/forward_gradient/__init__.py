@@ -25,9 +25,15 @@ if TYPE_CHECKING:
 __all__ = ["Estimate", "ForwardGradient", "Guess", "Method", "Target", "estimate", "project", "split"]
 
 _PLACES = {
-    "Estimate": "estimator", "estimate": "earlier", "ForwardGradient": "module", "Guess": "guesses",
-    "Method": "method", "Target": "targets", "project": "projection", "split": "module",
-}  # fmt: skip
+    "Estimate": "estimator",
+    "estimate": "earlier",
+    "ForwardGradient": "module",
+    "Guess": "guesses",
+    "Method": "method",
+    "Target": "targets",
+    "project": "projection",
+    "split": "module",
+}
 
 
 def __getattr__(name: str) -> Any:

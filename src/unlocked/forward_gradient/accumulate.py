@@ -34,7 +34,8 @@ def with_gradients(loss: Tensor, gradients: Mapping[Tensor, Tensor | None]) -> T
 class _WithGradients(Function):
     @staticmethod
     def forward(ctx: Any, loss: Tensor, gradients: list[Tensor | None], *parameters: Tensor) -> Tensor:
-        ctx.gradients, ctx.parameters = gradients, parameters
+        ctx.gradients = gradients
+        ctx.parameters = parameters
         return loss.clone()
 
     @staticmethod

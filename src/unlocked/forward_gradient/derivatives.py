@@ -51,9 +51,15 @@ def convolution(
 
 
 def batch_norm(
-    input: Tensor, running_mean: Tensor | None, running_var: Tensor | None, weight: Tensor | None = None,
-    bias: Tensor | None = None, training: bool = False, momentum: float = 0.1, eps: float = 1e-5,
-) -> Tensor:  # fmt: skip
+    input: Tensor,
+    running_mean: Tensor | None,
+    running_var: Tensor | None,
+    weight: Tensor | None = None,
+    bias: Tensor | None = None,
+    training: bool = False,
+    momentum: float = 0.1,
+    eps: float = 1e-5,
+) -> Tensor:
     """Compute `torch.nn.functional.batch_norm`, with a faster forward-mode derivative for batch statistics."""
     if not training or running_mean is not None:  # fixed statistics, or running ones to update in place
         return functional.batch_norm(input, running_mean, running_var, weight, bias, training, momentum, eps)
@@ -142,7 +148,8 @@ class _BatchNorm(Function):
         values, weight, mean, inverse = ctx.saved_tensors
         parts: list[Tensor] = []
         if of_values is not None:
-            back, wanted = torch.ops.aten.native_batch_norm_backward, [True, False, False]
+            back = torch.ops.aten.native_batch_norm_backward
+            wanted = [True, False, False]
             parts.append(back(of_values, values, weight, None, None, mean, inverse, True, ctx.eps, wanted)[0])
         if of_weight is None and of_bias is not None:
             of_weight = torch.zeros_like(of_bias)  # None would mean a weight of one

@@ -120,9 +120,19 @@ def estimate(
         SettingError: If the arguments cannot work; the message gives the reason.
     """
     estimation = _Estimation(
-        blocks, auxiliaries, guess_auxiliaries, inputs, labels, method, loss, measure, update_statistics, precision,
-        noise or guesses.noise(method.distribution, generator), probes or (),
-    )  # fmt: skip
+        blocks,
+        auxiliaries,
+        guess_auxiliaries,
+        inputs,
+        labels,
+        method,
+        loss,
+        measure,
+        update_statistics,
+        precision,
+        noise or guesses.noise(method.distribution, generator),
+        probes or (),
+    )
     notes = estimation.check()
     # not only in the forward passes, since checkpoints repeat those during the backward passes
     frozen = [] if update_statistics else [*blocks, *auxiliaries, *(guess_auxiliaries or ()), *(probes or ())]
@@ -204,7 +214,9 @@ class _Estimation:
         return repeated.followed(self.blocks, self.auxiliaries, self.inputs, rehearse=is_whole)
 
     def run(self, notes: tuple[str, ...]) -> Estimate:
-        features, chain, arriving = self.inputs, [], None
+        features = self.inputs
+        chain = []
+        arriving = None
         for index in range(len(self.blocks)):
             chain.append(self._forward(index, features))
             features = chain[-1].outputs.detach()
@@ -229,9 +241,14 @@ class _Estimation:
         is_last = index == self.last
         with torch.set_grad_enabled(self.method.trains_blocks or is_last):
             return passes.forward(
-                index, self.blocks[index], inputs, chained=self.is_chained or self.hands_back, update=self.update,
-                precision=self.precision, record_calls=self.space.needs_calls and not (self.is_exact or is_last),
-            )  # fmt: skip
+                index,
+                self.blocks[index],
+                inputs,
+                chained=self.is_chained or self.hands_back,
+                update=self.update,
+                precision=self.precision,
+                record_calls=self.space.needs_calls and not (self.is_exact or is_last),
+            )
 
     def _turn(self, step: BlockPass, arriving: Tensor | None) -> Tensor | None:
         """Process one block: find its target, and make its estimate or postpone it.
@@ -239,7 +256,8 @@ class _Estimation:
         `arriving` is the gradient of the net's loss at the block's outputs; it is None for the last block, where it is
         first computed, and if it is not propagated. Returns the same gradient at the block's inputs, or None.
         """
-        method, is_last = self.method, step.index == self.last
+        method = self.method
+        is_last = step.index == self.last
         if not (method.trains_blocks or is_last):
             return None
         is_exact = is_last or self.is_exact
@@ -278,15 +296,20 @@ class _Estimation:
     def _with_heads(self, chain: Sequence[BlockPass]) -> None:
         """Compute the auxiliary losses of the last block in `chain`, and store the gradients that the method uses."""
         step = chain[-1]
-        method, index, is_last = self.method, step.index, step.index == self.last
+        method = self.method
+        index = step.index
+        is_last = step.index == self.last
         batch = step.outputs, self.labels, self.loss
         guessing = method.of_guess.source == "head" and not is_last
         other = self.guess_auxiliaries[index] if guessing and self.guess_auxiliaries is not None else None
         used = method.of_target.trains_heads or is_last or (guessing and other is None)
         own = passes.head(
-            self.auxiliaries[index], *batch, gradient=used, train=method.trains_auxiliaries or is_last,
+            self.auxiliaries[index],
+            *batch,
+            gradient=used,
+            train=method.trains_auxiliaries or is_last,
             update=self.update and used,
-        )  # fmt: skip
+        )
         self.heads[index] = replace(own, output_gradient=None)  # which is freed with the block
         step.own = own.output_gradient
         self._keep(f"auxiliaries.{index}", own.gradients)
@@ -317,7 +340,8 @@ class _Estimation:
 
     def _guess(self, step: BlockPass) -> Iterable[tuple[str, Vector]]:
         """Return one guess as pairs (name, vector). Noise is only drawn when the pairs are iterated over."""
-        guess, outputs = self.method.of_guess, step.outputs
+        guess = self.method.of_guess
+        outputs = step.outputs
         if guess.source == "noise":
             shapes = self.space.shapes(step).items()
             return ((name, guess.function(self.draw(s, outputs.dtype, outputs.device))) for name, s in shapes)
@@ -335,7 +359,8 @@ class _Estimation:
 
     def _estimate(self, step: BlockPass) -> None:
         """Make the estimate of one block: the mean over its guesses."""
-        tangents, place = self.method.tangents, f"blocks.{step.index}"
+        tangents = self.method.tangents
+        place = f"blocks.{step.index}"
         total: Tensors = {}
         coefficients: dict[str, list[Tensor]] = {}
         alignment = measures.Alignment(self.space)

@@ -55,9 +55,15 @@ def per_sample_losses(loss: Loss, scores: Tensor, labels: Any) -> Tensor:
 
 
 def slopes(
-    step: BlockPass, tail: Sequence[nn.Module], labels: Any, space: Space, guesses: Mapping[str, Vector], *,
-    loss: Loss = functional.cross_entropy, one_pass: bool | None = None,
-) -> Tensor:  # fmt: skip
+    step: BlockPass,
+    tail: Sequence[nn.Module],
+    labels: Any,
+    space: Space,
+    guesses: Mapping[str, Vector],
+    *,
+    loss: Loss = functional.cross_entropy,
+    one_pass: bool | None = None,
+) -> Tensor:
     """Return <T, G> as the derivative of the loss along the guesses G: (N,) in a per-sample space, else ().
 
     Args:

@@ -81,17 +81,22 @@ def register(guess: Guess) -> None:
     Raises:
         SettingError: If the name belongs to a built-in guess, or if the fields are invalid or contradict each other.
     """
-    source, has_nets = guess.source, guess.trains_heads or guess.redrawn
+    source = guess.source
+    has_nets = guess.trains_heads or guess.redrawn
     check(
-        "guess", guess.name, SHIPPED or GUESSES, *shown(guess),
+        "guess",
+        guess.name,
+        SHIPPED or GUESSES,
+        *shown(guess),
         (source not in SOURCES, f"needs as source one of {', '.join(SOURCES)}, not {source!r}"),
         (source != "head" and has_nets, f"comes from {source}: it has no auxiliary nets to train or redraw"),
         (guess.trains_heads and guess.redrawn, "cannot both train its auxiliary nets and redraw them"),
-    )  # fmt: skip
+    )
     GUESSES[guess.name] = guess
 
 
-names, get = GUESSES.keys, GUESSES.__getitem__
+names = GUESSES.keys
+get = GUESSES.__getitem__
 
 register(Guess("random", "random", "#009E73", "noise", normalised=False))
 register(Guess("local", "local", "#D55E00", "head", trains_heads=True))

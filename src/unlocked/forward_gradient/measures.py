@@ -20,7 +20,8 @@ QUANTILES = (0.1, 0.5, 0.9)
 
 def compare(target: Tensor, guess: Tensor) -> dict[str, Tensor]:
     """Compare two tensors of the same shape (N, ...) row by row. Returns the measures of `from_products`, (N,) each."""
-    target, guess = widened(target.flatten(1)), widened(guess.flatten(1))
+    target = widened(target.flatten(1))
+    guess = widened(guess.flatten(1))
     squares = [(one * one).sum(1) for one in (target, guess, target - guess)]
     return from_products((target * guess).sum(1), *squares)
 
@@ -31,7 +32,9 @@ def from_products(product: Tensor, target: Tensor, guess: Tensor, difference: Te
     The cosine with a zero vector is 0. `norm_ratio` and `relative_distance` are divided by the norm of the target, and
     are NaN if that is zero.
     """
-    target_norm, guess_norm, distance = target.sqrt(), guess.sqrt(), difference.sqrt()
+    target_norm = target.sqrt()
+    guess_norm = guess.sqrt()
+    distance = difference.sqrt()
     by_target = torch.where(target_norm > 0, target_norm, torch.nan)
     target_or_one, guess_or_one = (torch.where(norm > 0, norm, 1) for norm in (target_norm, guess_norm))
     return {

@@ -29,7 +29,8 @@ class _Account(TorchDispatchMode):
 
     def _know(self, tree: Any, counted: bool) -> None:
         for storage in (tensor.untyped_storage() for tensor in tree_iter(tree) if isinstance(tensor, Tensor)):
-            key, size = storage._cdata, storage.nbytes() * counted
+            key = storage._cdata
+            size = storage.nbytes() * counted
             if key not in self.known:
                 self.known.add(key)
                 self.now += size

@@ -61,7 +61,8 @@ class Method(Settings):
     span: bool = setting(False, "project every sample's target on the span of the batch's guesses; needs activity")
 
     def check(self) -> None:
-        only, source = self.of_guess.only_with, self.of_guess.source
+        only = self.of_guess.only_with
+        source = self.of_guess.source
         self.refuse_unless(only in (None, self.target), "guess", f"only stands with target = {only}")
         right = f"must be 1 with guess = {self.guess}; several need guess = random"
         self.refuse_unless(self.tangents == 1 or source == "noise", "tangents", right)

@@ -68,20 +68,29 @@ class ForwardGradient(nn.Module):
     _alone_at: int | None = None  # `wrappers_made()` when no DistributedDataParallel was found around this net
 
     def __init__(
-        self, blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], method: Method,
-        loss: Loss = cross_entropy, noise: guesses.Draw | None = None, probes: Sequence[nn.Module] | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        blocks: Sequence[nn.Module],
+        auxiliaries: Sequence[nn.Module],
+        method: Method,
+        loss: Loss = cross_entropy,
+        noise: guesses.Draw | None = None,
+        probes: Sequence[nn.Module] | None = None,
+    ) -> None:
         super().__init__()
         if not isinstance(method, Method):
             raise SettingError("method", method, 'must be a Method, such as Method("global", "local")')
         check_one_per_block("auxiliaries", auxiliaries, blocks)
-        self.blocks, self.auxiliaries = nn.ModuleList(blocks), nn.ModuleList(auxiliaries)
+        self.blocks = nn.ModuleList(blocks)
+        self.auxiliaries = nn.ModuleList(auxiliaries)
         drawn = self.auxiliaries[:-1] if method.of_guess.redrawn else nn.ModuleList()
         _notice_fixed(drawn)
         is_shared = not {*self.blocks.parameters(), *self.auxiliaries[-1].parameters()}.isdisjoint(drawn.parameters())
         needs_own = method.has_guess_nets or is_shared
         own = copy.deepcopy(self.auxiliaries).requires_grad_(False) if needs_own else None
-        self.guess_auxiliaries, self.method, self.loss, self.noise = own, method, loss, noise
+        self.guess_auxiliaries = own
+        self.method = method
+        self.loss = loss
+        self.noise = noise
         self.last: Estimate | None = None
         given = nn.ModuleList(probes)
         check_probes(given, blocks)
@@ -202,7 +211,8 @@ class ForwardGradient(nn.Module):
         """
         if not isinstance(inputs, Tensor):
             raise SettingError("inputs", type(inputs).__name__, "must be one tensor, samples first")
-        auxiliaries, guess_auxiliaries = self.auxiliaries, self.guess_auxiliaries
+        auxiliaries = self.auxiliaries
+        guess_auxiliaries = self.guess_auxiliaries
         if self.method.of_guess.redrawn:
             if "measure" in options:  # must not change the net
                 auxiliaries, guess_auxiliaries = copy.deepcopy((auxiliaries, guess_auxiliaries))
@@ -212,9 +222,17 @@ class ForwardGradient(nn.Module):
         is_low = is_low and self.method.mode == "projection"
         with without_hooks(self.parameters()), torch.autocast(device, enabled=is_low):
             return estimate(
-                self.blocks, auxiliaries, inputs, labels, self.method, loss=self.loss, noise=self.noise,
-                guess_auxiliaries=guess_auxiliaries, precision="bfloat16" if is_low else "float32", **options,
-            )  # fmt: skip
+                self.blocks,
+                auxiliaries,
+                inputs,
+                labels,
+                self.method,
+                loss=self.loss,
+                noise=self.noise,
+                guess_auxiliaries=guess_auxiliaries,
+                precision="bfloat16" if is_low else "float32",
+                **options,
+            )
 
 
 def _notice_backpropagation(_: Tensor) -> None:

@@ -103,9 +103,15 @@ class BlockPass:
 
 
 def forward(
-    index: int, block: nn.Module, inputs: Tensor, *, chained: bool, record_calls: bool = False, update: bool = False,
+    index: int,
+    block: nn.Module,
+    inputs: Tensor,
+    *,
+    chained: bool,
+    record_calls: bool = False,
+    update: bool = False,
     precision: str = "float32",
-) -> BlockPass:  # fmt: skip
+) -> BlockPass:
     """Run `inputs` (N, ...) through the block with this index.
 
     Args:

@@ -151,7 +151,8 @@ class Use:
 
         L belongs to the gradient `left` at the outputs, and R to each of `rights`.
         """
-        seen, left = features(self.layer, inputs), places(self.layer, left)
+        seen = features(self.layer, inputs)
+        left = places(self.layer, left)
         alike = seen @ seen.mT
         return [(alike * (left.mT @ places(self.layer, right))).flatten(1).sum(1) for right in rights]
 
@@ -195,7 +196,8 @@ class Use:
 
         `inputs` are those that the layer received after its own pre-forward hooks.
         """
-        bare, name = _WithoutHooks(self.layer), f"layer.{self.own}"
+        bare = _WithoutHooks(self.layer)
+        name = f"layer.{self.own}"
         return lambda value: functional_call(bare, {name: value}, (inputs.unsqueeze(0),)).squeeze(0)
 
 
@@ -214,7 +216,8 @@ class Contributions:
         if not self.uses:
             return [self.parameter.new_zeros(self.samples) for _ in others]
         every = list(dict.fromkeys([self, *others]))
-        prepared, first = [use.prepared() for use in self.uses], self.uses[0]
+        prepared = [use.prepared() for use in self.uses]
+        first = self.uses[0]
         found: list[list[Tensor]] = []
         self.kept.clear()
         for part in self._parts():

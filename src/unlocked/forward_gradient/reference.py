@@ -34,7 +34,8 @@ def estimate(
     probes: Sequence[nn.Module] | None = None,
 ) -> Tensors:
     """Return the gradient estimates, keyed as in `Estimate.gradients`. For the arguments, see `estimator.estimate`."""
-    draw, guess = noise or guesses.noise(method.distribution), method.of_guess
+    draw = noise or guesses.noise(method.distribution)
+    guess = method.of_guess
 
     def loss_of(auxiliary: nn.Module, outputs: Tensor) -> Tensor:
         prediction = loss(auxiliary(outputs), labels)
@@ -44,7 +45,8 @@ def estimate(
         features = [inputs]
         for block in blocks:
             features.append(block(features[-1]))
-        whole, last = loss_of(auxiliaries[-1], features[-1]), len(blocks) - 1
+        whole = loss_of(auxiliaries[-1], features[-1])
+        last = len(blocks) - 1
         found = _gradients(whole, blocks[-1], f"blocks.{last}.")
         found |= _gradients(whole, auxiliaries[-1], f"auxiliaries.{last}.")
         for k, (before, after) in enumerate(pairwise(features[:-1]) if method.trains_blocks else ()):
@@ -90,7 +92,8 @@ def _of_block(
     total = in_space(target)
     projected = _on_span if method.span else _jointly if method.per_block else _by_tensor
     if method.is_projected:
-        targets, total = total, {}
+        targets = total
+        total = {}
         for _ in range(method.tangents):
             guess = _drawn(targets, method, draw) if along is None else in_space(along)
             for name, part in projected(targets, guess, method).items():

@@ -82,14 +82,18 @@ def register(target: Target) -> None:
     shipped = TARGETS.keys() & {"global", "local"}  # programs may have an `intermediate` of their own
     losses = [None, *["net"] * target.uses_net, *["head"] * target.uses_heads, *["next"] * target.uses_next]
     check(
-        "target", target.name, shipped, *shown(target),
+        "target",
+        target.name,
+        shipped,
+        *shown(target),
         (len(losses) == 1, "must come from somewhere: uses_net, uses_heads, uses_next"),
         (target.loss not in losses, "needs as loss: net, head, next (one that it uses), or None"),
-    )  # fmt: skip
+    )
     TARGETS[target.name] = target
 
 
-names, get = TARGETS.keys, TARGETS.__getitem__
+names = TARGETS.keys
+get = TARGETS.__getitem__
 
 register(Target("global", "global", "#000000", "backpropagation", uses_net=True, loss="net"))
 register(Target("local", "local", "#CC79A7", "local learning", lambda _whole, own: own, uses_heads=True, loss="head"))

@@ -200,7 +200,8 @@ class Part(nn.Module):
         arguments, options = fx.node.map_arg(
             (node.args, node.kwargs), lambda given: self._value(path, given, progress, device)
         )
-        arguments, options = _plain(arguments), _plain(options)
+        arguments = _plain(arguments)
+        options = _plain(options)
         if node.op == "get_attr":
             return self._fetched(path, node.target)
         with _context(node, device):

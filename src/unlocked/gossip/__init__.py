@@ -19,8 +19,11 @@ if TYPE_CHECKING:
 
 __all__ = ["AsyncGossip", "Engine", "replay", "simulate"]
 _PLACES = {
-    "AsyncGossip": "distributed.async_gossip", "Engine": "simulator", "replay": "reference", "simulate": "virtual",
-}  # fmt: skip
+    "AsyncGossip": "distributed.async_gossip",
+    "Engine": "simulator",
+    "replay": "reference",
+    "simulate": "virtual",
+}
 
 
 def __getattr__(name: str) -> Any:

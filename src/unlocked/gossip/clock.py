@@ -149,7 +149,8 @@ def synchronous_steps(clock: Clock, workers: int, seed: int, size: int, overlap:
     the fraction of the slowest gradient during which the all-reduce can already run, because the gradients of the last
     layers are sent while those of the first layers are still being computed.
     """
-    cost, now = allreduce_time(clock, workers, size), 0.0
+    cost = allreduce_time(clock, workers, size)
+    now = 0.0
     for step in zip(*(durations(clock, worker, seed) for worker in range(workers)), strict=True):
         slowest = max(step)
         now = now + slowest + max(0.0, cost - overlap * slowest)

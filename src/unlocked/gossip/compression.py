@@ -41,7 +41,8 @@ def encode(values: np.ndarray, bits: int) -> np.ndarray:
     """
     if len(values) % BLOCK:
         values = np.concatenate([values, np.zeros(-len(values) % BLOCK, values.dtype)])
-    blocks, most = values.reshape(-1, BLOCK), 2 ** (bits - 1) - 1
+    blocks = values.reshape(-1, BLOCK)
+    most = 2 ** (bits - 1) - 1
     with np.errstate(all="ignore"):
         scales = np.maximum(np.abs(blocks).max(1, keepdims=True) / most, np.finfo("f4").tiny).astype("<f4")
         levels = np.rint(blocks / scales).astype("<i2" if bits == 16 else "i1").reshape(-1).view(np.uint8)
@@ -55,7 +56,8 @@ def encode(values: np.ndarray, bits: int) -> np.ndarray:
 def decode(data: np.ndarray, length: int, bits: int) -> np.ndarray:
     """Return the rounded vector (length,) in float32, from the bytes that `encode` returned."""
     head = 4 * -(-length // BLOCK)
-    scales, levels = data[:head].view("<f4"), data[head:]
+    scales = data[:head].view("<f4")
+    levels = data[head:]
     if bits == 4:
         levels = np.concatenate([levels * 16, levels]).view("i1") >> 4
     values = levels.view("<i2" if bits == 16 else "i1").reshape(-1, BLOCK).astype(np.float32)

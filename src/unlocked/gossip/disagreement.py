@@ -30,7 +30,8 @@ class Disagreement:
     """
 
     def __init__(self, model: nn.Module, batches: Sequence[Batch]) -> None:
-        self.model, self.batches = copy.deepcopy(model).train(), batches
+        self.model = copy.deepcopy(model).train()
+        self.batches = batches
         for module in self.model.modules():
             if isinstance(module, _BatchNorm):
                 module.track_running_stats = False
@@ -68,7 +69,8 @@ class Disagreement:
 
     def _one(self, mean: Tensor, vector: Tensor, slopes: Sequence[tuple[Tensor, Tensor, Tensor]]) -> Tensor:
         """Return one worker's loss and half of its `d^T H d` and `d^T G d`, as the mean over batches; float64 (3,)."""
-        total, away = torch.zeros(3, dtype=torch.float64), vector - mean
+        total = torch.zeros(3, dtype=torch.float64)
+        away = vector - mean
         for (images, labels), (at, _, gradient) in zip(self.batches, slopes, strict=True):
             logits = self.logits(images)
             with torch.no_grad():

@@ -109,12 +109,14 @@ def communicate_(one: Side, other: Side, constants: Constants, dynamics: str = "
     their x~. With `"released"`, as in the code released with the paper, each worker receives the peer's x from *before*
     the mixing and averages its own mixed x with it, so that the sums drift. Without momentum the two are the same.
     """
-    (x_i, tilde_i, elapsed_i), (x_j, tilde_j, elapsed_j) = one, other
+    (x_i, tilde_i, elapsed_i) = one
+    (x_j, tilde_j, elapsed_j) = other
     released = choose("dynamics", dynamics, DYNAMICS) == "released" and constants.momentum
     sent_i, sent_j = (x_i + 0, x_j + 0) if released else (x_i, x_j)
     mix_(x_i, tilde_i, constants.eta, elapsed_i)
     mix_(x_j, tilde_j, constants.eta, elapsed_j)
-    from_j, from_i = x_i - sent_j, x_j - sent_i
+    from_j = x_i - sent_j
+    from_i = x_j - sent_i
     average_(x_i, tilde_i, from_j, constants)
     average_(x_j, tilde_j, from_i, constants)
 

@@ -25,7 +25,9 @@ class Quadratic(GradientSource):
     def __init__(
         self, workers: int, dimension: int, *, seed: int, noise: float = 1.0, heterogeneous: bool = False
     ) -> None:
-        self.seed, self.noise, self.dimension = seed, noise, dimension
+        self.seed = seed
+        self.noise = noise
+        self.dimension = dimension
         self.a = torch.linspace(*CURVATURES, dimension, dtype=torch.float64)
         self.b = torch.zeros(workers, dimension, dtype=torch.float64)
         if heterogeneous:

@@ -39,14 +39,17 @@ def replay(
         ValueError: If an event is of another kind or earlier than its worker's last one.
     """
     x = torch.as_tensor(np.asarray(x0), dtype=torch.float64).clone()
-    x_tilde, last = x.clone(), [0.0] * len(x)
+    x_tilde = x.clone()
+    last = [0.0] * len(x)
 
     def mix(i: int, t: float) -> None:
         """Apply the exact solution of d(x, x~) = eta (x~ - x, x - x~) dt since the worker's last event."""
         if t < last[i]:
             raise ValueError(f"time runs forward: elapsed = {t - last[i]}")
         pull = (1 - math.exp(-2 * constants.eta * (t - last[i]))) / 2 * (x_tilde[i] - x[i])
-        x[i], x_tilde[i], last[i] = x[i] + pull, x_tilde[i] - pull, t
+        x[i] = x[i] + pull
+        x_tilde[i] = x_tilde[i] - pull
+        last[i] = t
 
     def move(i: int, step: Tensor, step_tilde: Tensor) -> None:
         """Subtract the steps from a worker's x and x~. Without momentum, x~ does not change."""

@@ -21,7 +21,8 @@ from unlocked.gossip import clock as clocks
 from unlocked.gossip import topology
 from unlocked.gossip.clock import Clock
 
-GRADIENT, COMMUNICATION = 0, 1
+GRADIENT = 0
+COMMUNICATION = 1
 EXPONENTIAL = Clock()
 
 
@@ -73,7 +74,8 @@ def merge(
     Of simultaneous events gradients come first, because an averaging that a gradient makes due has to include its
     result. The schedule ends with the last gradient.
     """
-    talks, gradients = len(talk_time), len(gradient_time)
+    talks = len(talk_time)
+    gradients = len(gradient_time)
     order = np.argsort(np.concatenate([gradient_time, talk_time]), kind="stable")
     order = order[: int(np.flatnonzero(order == gradients - 1)[0]) + 1]
     return Schedule(
@@ -152,7 +154,8 @@ def availability(
     """
     gradient_time, computes = clocks.gradient_events(clock, len(graph), gradients, seed)
     debts = [communications_owed(rate, seed, worker) for worker in range(len(graph))]
-    owed, busy = [0] * len(graph), [False] * len(graph)  # by worker: averagings left to make, whether it is averaging
+    owed = [0] * len(graph)  # by worker: averagings left to make
+    busy = [False] * len(graph)  # by worker: whether it is averaging
     matchmaker = Matchmaker(graph, seed)
     talks: list[tuple[float, int, int]] = []
     running: list[tuple[float, float, int, int]] = []  # averagings in progress: (end, tie-breaker, pair)
@@ -189,7 +192,8 @@ def barrier_idle(graph: nx.Graph, gradients: int, seed: int, clock: Clock = EXPO
     There, each worker makes one averaging per gradient, with any neighbour that is free, and starts its next gradient
     only when both have ended. With `availability` workers never wait.
     """
-    matchmaker, met = Matchmaker(graph, seed), [False] * len(graph)
+    matchmaker = Matchmaker(graph, seed)
+    met = [False] * len(graph)
     lengths = [clocks.durations(clock, worker, seed) for worker in graph]
     ends: list[tuple[float, int]] = []
     since: dict[int, float] = {}  # by waiting worker: when its gradient ended
@@ -235,7 +239,8 @@ def levels(schedule: Schedule, events: range) -> Iterator[tuple[np.ndarray, np.n
     """
     busy = [0] * schedule.workers
     level = np.empty(len(events), np.int64)
-    i, j = schedule.i[events.start : events.stop].tolist(), schedule.j[events.start : events.stop].tolist()
+    i = schedule.i[events.start : events.stop].tolist()
+    j = schedule.j[events.start : events.stop].tolist()
     for k, (a, b) in enumerate(zip(i, j, strict=True)):
         value = busy[a] if b < 0 else max(busy[a], busy[b])
         level[k] = value

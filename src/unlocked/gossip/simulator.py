@@ -46,7 +46,10 @@ class Engine:
     def __init__(
         self, start: Tensor, constants: Constants, sgd: Sgd, *, dynamics: str, batched: bool, read_at_start: bool
     ) -> None:
-        self.constants, self.sgd, self.dynamics, self.batched = constants, sgd, dynamics, batched
+        self.constants = constants
+        self.sgd = sgd
+        self.dynamics = dynamics
+        self.batched = batched
         self.x = start
         self.x_tilde = start.clone() if constants.momentum else start.new_empty(len(start), 0)
         self.read = start.clone() if read_at_start else start
@@ -71,7 +74,8 @@ class Engine:
 
     def compute(self, workers: np.ndarray, times: np.ndarray, source: GradientSource) -> None:
         """Take a gradient step of each of these workers, in groups that fit in the processor's cache."""
-        elapsed, update = times - self.last[workers], self._compute_together if self.together else self._compute_apart
+        elapsed = times - self.last[workers]
+        update = self._compute_together if self.together else self._compute_apart
         for first in range(0, len(workers), self.most):
             some = slice(first, first + self.most)
             steps = self.steps[workers[some]].tolist()
@@ -123,7 +127,8 @@ class Engine:
             yield gradient
 
     def communicate(self, i: np.ndarray, j: np.ndarray, times: np.ndarray) -> None:
-        elapsed_i, elapsed_j = times - self.last[i], times - self.last[j]
+        elapsed_i = times - self.last[i]
+        elapsed_j = times - self.last[j]
         if self.together:
             rows = self._rows(i), self._rows(j)
             sides = [(self.x.index_select(0, row), self.x_tilde.index_select(0, row)) for row in rows]
@@ -134,7 +139,8 @@ class Engine:
                 self.x_tilde.index_copy_(0, row, x_tilde)
         else:
             for a, b, s, r in zip(i.tolist(), j.tolist(), elapsed_i.tolist(), elapsed_j.tolist(), strict=True):
-                (x_a, tilde_a, _), (x_b, tilde_b, _) = self.rows[a], self.rows[b]
+                (x_a, tilde_a, _) = self.rows[a]
+                (x_b, tilde_b, _) = self.rows[b]
                 communicate_((x_a, tilde_a, s), (x_b, tilde_b, r), self.constants, self.dynamics)
         self.last[i] = self.last[j] = times
         self.averagings[i, j] += 1
@@ -147,7 +153,8 @@ class Engine:
 
     def now(self, worker: int, time: float) -> tuple[Tensor, Tensor]:
         """Return copies of a worker's x and x_tilde, mixed up to `time`. The worker itself does not change."""
-        x, x_tilde = self.x[worker].clone(), self.x_tilde[worker].clone()
+        x = self.x[worker].clone()
+        x_tilde = self.x_tilde[worker].clone()
         mix_(x, x_tilde, self.constants.eta, time - float(self.last[worker]))
         return x, x_tilde
 
@@ -179,7 +186,8 @@ def consensus(engine: Engine, time: float) -> tuple[Tensor, dict[str, float]]:
     returned. Sums are in float64. If vectors are long, only one worker's are copied at a time.
     """
     names = ("", "_auxiliary", "_stored") if engine.constants.momentum else ("",)
-    count, long = len(engine.x), torch.float64
+    count = len(engine.x)
+    long = torch.float64
     means = [torch.zeros_like(engine.x[0], dtype=long) for _ in names]
     totals = [torch.zeros((), dtype=long, device=engine.x.device) for _ in names]
 

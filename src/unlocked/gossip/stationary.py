@@ -75,7 +75,8 @@ class Spectrum:
 
 def consensus_distance(spectrum: Spectrum, constants: Constants, problem: Problem) -> float:
     """Return the stationary `1/n sum (x_i - x_mean)^2` along one direction; infinite if it grows without bound."""
-    values, shares = spectrum.values, spectrum.shares
+    values = spectrum.values
+    shares = spectrum.shares
     gradient, averaging, mixing = dynamics(constants, problem)
     x = np.eye(len(gradient))[0]
     drift = mixing + gradient - values[:, None, None] * np.outer(averaging, x)
@@ -90,7 +91,8 @@ def consensus_distance(spectrum: Spectrum, constants: Constants, problem: Proble
 
 def stability_limit(spectrum: Spectrum, constants: Constants, momentum: float = 0.0) -> float:
     """Return the largest learning rate times curvature with a finite consensus distance. `momentum` is SGD's."""
-    low, high = 0.0, 8.0  # a single worker without SGD momentum is stable up to 2
+    low = 0.0
+    high = 8.0  # a single worker without SGD momentum is stable up to 2
     while high - low > 1e-3:
         middle = (low + high) / 2
         stable = math.isfinite(consensus_distance(spectrum, constants, Problem(1.0, lr=middle, momentum=momentum)))
@@ -108,7 +110,9 @@ def averaging_decay(spectrum: Spectrum, constants: Constants) -> float:
 
 def dynamics(constants: Constants, problem: Problem) -> tuple[Array, Array, Array]:
     """Return `E`, `c` and `N` for the entries of z that exist: x, x~ with gossip momentum, m with SGD momentum."""
-    a, lr, beta = problem.curvature, problem.lr, problem.momentum
+    a = problem.curvature
+    lr = problem.lr
+    beta = problem.momentum
     chosen = [0, *[1] * constants.momentum, *[2] * (beta > 0)]
     gradient = np.array([[-lr * a, 0, -lr * beta], [-lr * a, 0, -lr * beta], [a, 0, beta - 1]])
     averaging = np.array([constants.alpha, constants.alpha_tilde, 0.0])
@@ -123,7 +127,8 @@ def forcing(drift: Array, gradient: Array, spread: Array, shares: Array, problem
     a worker's z by `E z + h (noise - a b)`, where h is the change per unit of gradient. The mean state of a mode is
     `mu b`, where `B mu = h a`.
     """
-    a, direction = problem.curvature, gradient[:, 0] / problem.curvature
+    a = problem.curvature
+    direction = gradient[:, 0] / problem.curvature
     mean = np.linalg.solve(drift, np.broadcast_to(a * direction[:, None], (*drift.shape[:2], 1)))[..., 0]  # mu
     pull = -a * outer(direction, mean) * spread[:, None, None] ** 2
     own = np.einsum("l,lk->k", shares * spread**2, mean)  # E[b z] of one worker
@@ -184,12 +189,14 @@ def best_strength(spectrum: Spectrum, problems: Sequence[Problem], most: float =
     def cost(strength: float) -> float:
         return measures(spectrum, Constants.accelerated(chi1, chi2, strength), problems)[1]
 
-    low, high = chi2 / chi1, most
+    low = chi2 / chi1
+    high = most
     for _ in range(2):  # a grid, then a finer one around its best point
         grid = np.geomspace(low, high, 17).tolist()
         costs = [cost(strength) for strength in grid]
         lowest = int(np.argmin(costs))
         if not math.isfinite(costs[lowest]):
             raise SettingError("problems", list(problems), "have no stationary state at any strength")
-        low, high = grid[max(0, lowest - 1)], grid[min(len(grid) - 1, lowest + 1)]
+        low = grid[max(0, lowest - 1)]
+        high = grid[min(len(grid) - 1, lowest + 1)]
     return float(grid[lowest])

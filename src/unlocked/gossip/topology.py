@@ -196,7 +196,8 @@ def laplacian(graph: nx.Graph, rate: float = 1.0) -> np.ndarray:
     """Return `L = sum over edges of lambda_ij (e_i - e_j)(e_i - e_j)^T`, shape (n, n)."""
     result = np.zeros((graph.number_of_nodes(),) * 2)
     rates = edge_rates(graph, rate)
-    ends, values = np.array(list(rates), dtype=int).reshape(-1, 2), np.array(list(rates.values()))
+    ends = np.array(list(rates), dtype=int).reshape(-1, 2)
+    values = np.array(list(rates.values()))
     result[ends[:, 0], ends[:, 1]] = result[ends[:, 1], ends[:, 0]] = -values
     np.add.at(result, (ends.ravel(), ends.ravel()), values.repeat(2))  # edge after edge, to make rounding reproducible
     return result

@@ -122,13 +122,15 @@ def simulate(
         raise SettingError("start", tuple(start.shape), "must have a row for each of at least two workers")
     if not (isinstance(transfer, Real) and 0 <= transfer < math.inf):
         raise SettingError("transfer", transfer, "must be a number of gradient times, at least 0")
-    (workers, length), bits = start.shape, bits_of(compression)
+    (workers, length) = start.shape
+    bits = bits_of(compression)
     built, _ = network(plain(graph), workers, rate, False, strength, seed)
     rate = achieved(built, rate, transfer * (size_of(length, bits) / start[0].nbytes if bits else 1))
     _, usual = network(plain(graph), workers, rate, momentum, strength, seed)
     events = schedule.poisson(built, rate, workers * steps, seed)
     rates = [lr] * int(events.gradients_per_worker().max())
-    sgd, source = Sgd(0.0, torch.zeros_like(start[0]), rates), Own(loss)
+    sgd = Sgd(0.0, torch.zeros_like(start[0]), rates)
+    source = Own(loss)
     kind: Callable[..., Engine] = partial(Compressed, graph=built, bits=bits) if bits else Engine
     engine = kind(start.clone(), constants or usual, sgd, dynamics="exact", batched=True, read_at_start=False)
     distances = []

@@ -105,7 +105,9 @@ class Streams:
     """
 
     def __init__(self, parts: Sequence[np.ndarray], seed: int, batch_size: int) -> None:
-        self.parts, self.seed, self.batch_size = parts, seed, batch_size
+        self.parts = parts
+        self.seed = seed
+        self.batch_size = batch_size
         self._orders: dict[int, tuple[int, np.ndarray]] = {}  # by worker: its latest epoch and permutation
 
     def _order(self, worker: int, epoch: int) -> np.ndarray:
@@ -117,7 +119,9 @@ class Streams:
     def indices(self, worker: int, step: int) -> np.ndarray:
         """Return the indices (batch,) of the images for a worker's `step`-th gradient."""
         size = len(self.parts[worker])
-        pieces, position, missing = [], step * self.batch_size, self.batch_size
+        pieces = []
+        position = step * self.batch_size
+        missing = self.batch_size
         while missing:
             epoch, offset = divmod(position, size)
             pieces.append(self._order(worker, epoch)[offset : offset + missing])
@@ -177,13 +181,16 @@ class Networks(GradientSource):
         written_out: bool = True,
         precision: str = "float32",
     ) -> None:
-        self.data, self.streams, self.clip = data, streams, clip
+        self.data = data
+        self.streams = streams
+        self.clip = clip
         self.model = copy.deepcopy(model).train()
         _Alignment.ensure_(self.model)
         self.stacked_gradient = stacked_gradient(self.model)
         self.is_low = precision == "bfloat16"
         self.chain = chain(self.model) if written_out and not self.is_low else None
-        self.gradient, self.stack = torch.zeros_like(vectors[0]), vectors[:0]  # the results of `one` and `stacked`
+        self.gradient = torch.zeros_like(vectors[0])  # the result of `one`
+        self.stack = vectors[:0]  # the result of `stacked`
         self.parameters = list(self.model.parameters())
         self.own = [pieces_of(row, self.parameters) for row in vectors]
         self.into = pieces_of(self.gradient, self.parameters)
@@ -276,7 +283,8 @@ class Evaluator:
         If `images` is given, each worker is tested on that many random test images, different ones for each, so that
         the mean covers nearly the whole test set.
         """
-        each, test = [], self.data.test
+        each = []
+        test = self.data.test
         for worker, (flat, own) in enumerate(zip(vectors, buffers, strict=True)):
             part = None if images is None else self._drawn(len(test), images, "test images of a worker", worker)
             bind(self.model, flat)

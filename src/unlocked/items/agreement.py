@@ -77,7 +77,8 @@ def draw_agreement(cells: pd.DataFrame, look: Callable[[Row], tuple[str, str]]) 
     columns = min(panels, 2 if panels == 4 else 3)
     rows = math.ceil(panels / columns)
     figure, grid = style.new(rows, columns, height=0.3 + 2.2 * rows, squeeze=False)
-    axes, titles = list(grid.flat), []
+    axes = list(grid.flat)
+    titles = []
     for ax, (name, own) in zip(axes, data_sets, strict=False):
         _draw_cells(ax, own, look)
         titles.append(f"{DATASETS[name].title}: {plural(len(own), 'cell')}{_name_correlation(own, ', ρ = ')}")
@@ -93,7 +94,8 @@ def draw_agreement(cells: pd.DataFrame, look: Callable[[Row], tuple[str, str]]) 
 
 
 def _sum_up(cells: pd.DataFrame) -> str:
-    reproduced, orderings = cells["reproduced"].sum(), cells["orderings"].sum()
+    reproduced = cells["reproduced"].sum()
+    orderings = cells["orderings"].sum()
     share = f" ({100 * reproduced / orderings:.0f} %)" if orderings else ""
     correlation = _name_correlation(cells, "; rank correlation within data sets ")
     run = f"{len(_scored(cells))} of {len(cells)} cells run"

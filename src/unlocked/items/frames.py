@@ -87,7 +87,8 @@ class Frames:
             One row per group with `by`, `<name>`, `<name>_deviation` (0 for a single run), and the numbers of runs that
             did not diverge (`runs`) and that did (`diverged`).
         """
-        lost, columns = self.runs["diverged"], {name: name for name in metrics} | columns
+        lost = self.runs["diverged"]
+        columns = {name: name for name in metrics} | columns
         kept = {name: self.column(column).mask(lost).astype(float) for name, column in columns.items()}
         groups = self.runs[list(by)].assign(**kept, runs=~lost, diverged=lost)
         wanted = {name + end: (name, how) for name in columns for end, how in (("", "mean"), ("_deviation", "std"))}

@@ -15,18 +15,56 @@ NARROW = 14  # characters; in a table that breaks over pages, texts up to WIDE a
 HEADER = 13  # characters per line of a header
 ROWS = 30  # maximum number of rows of a float; longer tables break over pages
 SYMBOLS = {
-    "%": r"\%", "_": r"\_", "^": r"\textasciicircum{}", "#": r"\#", "&": r"\&",
-    "±": r"$\pm$", "²": r"\textsuperscript{2}", "χ₁": r"$\chi_1$", "χ₂": r"$\chi_2$", "√": r"$\surd$", "–": "--",
-    "×": r"$\times$", "ő": r"\H{o}", "é": r"\'e", "ø": r"\o{}",
-    "≥": r"$\geq$", "≤": r"$\leq$", "·": r"$\cdot$", "−": "$-$",
-    "…": r"\ldots{}", "<": "$<$", ">": "$>$", "χ": r"$\chi$", "ε": r"$\varepsilon$", "μ": r"$\mu$", "σ": r"$\sigma$",
-    "ζ": r"$\zeta$", "∇": r"$\nabla$", "x̃": r"$\tilde{x}$", "½": r"$\frac{1}{2}$", "¼": r"$\frac{1}{4}$",
-    "µ": r"$\mu$", "λ": r"$\lambda$", "η": r"$\eta$", "α̃": r"$\tilde{\alpha}$",
-    "α": r"$\alpha$", "ᵀ": r"$^{\top}$", "‖": r"$\|$", "→": r"$\to$", "~": r"$\sim$",
-    "†": r"$\dagger$", "ξ": r"$\xi$", "θ": r"$\theta$", "|": "$|$", "√(χ₁χ₂)": r"$\sqrt{\chi_1\chi_2}$",
-    "√χ₁": r"$\sqrt{\chi_1}$", "√L": r"$\sqrt{L}$", "√ε": r"$\sqrt{\varepsilon}$",
+    "%": r"\%",
+    "_": r"\_",
+    "^": r"\textasciicircum{}",
+    "#": r"\#",
+    "&": r"\&",
+    "±": r"$\pm$",
+    "²": r"\textsuperscript{2}",
+    "χ₁": r"$\chi_1$",
+    "χ₂": r"$\chi_2$",
+    "√": r"$\surd$",
+    "–": "--",
+    "×": r"$\times$",
+    "ő": r"\H{o}",
+    "é": r"\'e",
+    "ø": r"\o{}",
+    "≥": r"$\geq$",
+    "≤": r"$\leq$",
+    "·": r"$\cdot$",
+    "−": "$-$",
+    "…": r"\ldots{}",
+    "<": "$<$",
+    ">": "$>$",
+    "χ": r"$\chi$",
+    "ε": r"$\varepsilon$",
+    "μ": r"$\mu$",
+    "σ": r"$\sigma$",
+    "ζ": r"$\zeta$",
+    "∇": r"$\nabla$",
+    "x̃": r"$\tilde{x}$",
+    "½": r"$\frac{1}{2}$",
+    "¼": r"$\frac{1}{4}$",
+    "µ": r"$\mu$",
+    "λ": r"$\lambda$",
+    "η": r"$\eta$",
+    "α̃": r"$\tilde{\alpha}$",
+    "α": r"$\alpha$",
+    "ᵀ": r"$^{\top}$",
+    "‖": r"$\|$",
+    "→": r"$\to$",
+    "~": r"$\sim$",
+    "†": r"$\dagger$",
+    "ξ": r"$\xi$",
+    "θ": r"$\theta$",
+    "|": "$|$",
+    "√(χ₁χ₂)": r"$\sqrt{\chi_1\chi_2}$",
+    "√χ₁": r"$\sqrt{\chi_1}$",
+    "√L": r"$\sqrt{L}$",
+    "√ε": r"$\sqrt{\varepsilon}$",
     "√(1 − θ)": r"$\sqrt{1-\theta}$",
-}  # fmt: skip
+}
 POWER = r"\^(\d+(?:\.\d+)?)"  # as in n^1.5
 
 
@@ -110,7 +148,8 @@ def shared(longest: Sequence[int]) -> str:
 def render(table: Table, caption: str, label: str) -> str:
     """Return LaTeX code for a table with booktabs rules and its notes in small print. Its label is `tab:<label>`."""
     table = table.narrow()
-    longest, breaks = [max(map(len, cells)) for cells in zip(*table.rows, strict=True)], len(table.rows) > ROWS
+    longest = [max(map(len, cells)) for cells in zip(*table.rows, strict=True)]
+    breaks = len(table.rows) > ROWS
     return (LONG if breaks else FLOAT).substitute(
         caption=rf"\caption{{{text(caption)}}}",
         label=rf"\label{{tab:{label}}}",

@@ -81,7 +81,8 @@ def time_to(frames: Frames, loss: float) -> pd.Series:
     """
     times = {}
     for run, rows in frames.rows("train_loss").groupby("run"):
-        time, value = rows["virtual_time"].to_numpy(), rows["value"].to_numpy()
+        time = rows["virtual_time"].to_numpy()
+        value = rows["value"].to_numpy()
         first = int(np.argmax(value <= loss))
         ends = [first, max(0, first - 1)]
         times[run] = np.interp(loss, value[ends], time[ends]) if value[first] <= loss else np.inf

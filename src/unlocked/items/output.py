@@ -27,8 +27,10 @@ DOTS = 200  # dots per inch in PNG files
 MARGIN = 0.1  # inches around a figure
 SCREEN = 120  # CSS pixels per inch of a figure
 METADATA: dict[str, tuple[str, dict[str, None]]] = {  # by format: the field for a description, and dates to leave out
-    "pdf": ("Subject", {"CreationDate": None}), "png": ("Description", {}), "svg": ("Description", {"Date": None}),
-}  # fmt: skip
+    "pdf": ("Subject", {"CreationDate": None}),
+    "png": ("Description", {}),
+    "svg": ("Description", {"Date": None}),
+}
 
 
 Canvas = figure.Figure
@@ -143,7 +145,9 @@ def texts(item: Table, stem: Path, context: Context) -> dict[str, Any]:
 
     Both files include title, caption and footer, so that they can be read on their own.
     """
-    title, caption, footer = context.title, context.caption, context.footer
+    title = context.title
+    caption = context.caption
+    footer = context.footer
     write_text(stem.with_suffix(".md"), f"**{title}.** {caption}\n\n{item.markdown()}\n\n*{footer}*\n")
     body = latex.render(item, f"{context.unnumbered}. {caption}", context.name)
     write_text(stem.with_suffix(".tex"), f"% needs {latex.PREAMBLE}\n% {footer}\n{body}")

@@ -22,20 +22,39 @@ from unlocked.items.frames import Frames
 
 matplotlib.use("agg")
 
-COLUMN, PAGE = 3.3, 6.8  # inches: width of one and of two columns of a conference paper
+COLUMN = 3.3  # inches: width of one column of a conference paper
+PAGE = 6.8  # of two columns
 RC = {
-    "font.family": "serif", "font.serif": ["STIXGeneral", "DejaVu Serif"], "mathtext.fontset": "stix",
-    "font.size": 8, "axes.titlesize": 8, "axes.labelsize": 8, "legend.fontsize": 7,
-    "xtick.labelsize": 7, "ytick.labelsize": 7,
-    "axes.spines.top": False, "axes.spines.right": False,
-    "axes.grid": True, "grid.linewidth": 0.4, "grid.color": "0.88",
-    "lines.linewidth": 1.3, "legend.frameon": False, "legend.handlelength": 2.2,
-    "svg.fonttype": "path", "svg.hashsalt": "unlocked", "pdf.fonttype": 42,
-}  # fmt: skip
+    "font.family": "serif",
+    "font.serif": ["STIXGeneral", "DejaVu Serif"],
+    "mathtext.fontset": "stix",
+    "font.size": 8,
+    "axes.titlesize": 8,
+    "axes.labelsize": 8,
+    "legend.fontsize": 7,
+    "xtick.labelsize": 7,
+    "ytick.labelsize": 7,
+    "axes.spines.top": False,
+    "axes.spines.right": False,
+    "axes.grid": True,
+    "grid.linewidth": 0.4,
+    "grid.color": "0.88",
+    "lines.linewidth": 1.3,
+    "legend.frameon": False,
+    "legend.handlelength": 2.2,
+    "svg.fonttype": "path",
+    "svg.hashsalt": "unlocked",
+    "pdf.fonttype": 42,
+}
 # The palette of Okabe and Ito, which colour-blind readers can distinguish
-BLACK, ORANGE, SKY, GREEN, YELLOW, BLUE, RED, PURPLE = (
-    "#000000", "#E69F00", "#56B4E9", "#009E73", "#F0E442", "#0072B2", "#D55E00", "#CC79A7",
-)  # fmt: skip
+BLACK = "#000000"
+ORANGE = "#E69F00"
+SKY = "#56B4E9"
+GREEN = "#009E73"
+YELLOW = "#F0E442"
+BLUE = "#0072B2"
+RED = "#D55E00"
+PURPLE = "#CC79A7"
 
 
 def new(
@@ -146,9 +165,13 @@ Panel = tuple[Axes, str, str]  # axes, metric, column for the x axis
 
 
 def draw_curves(
-    numbers: pd.DataFrame, panels: Sequence[Panel], by: Sequence[str], look: Callable[..., dict[str, Any]],
-    *, band: bool = True,
-) -> None:  # fmt: skip
+    numbers: pd.DataFrame,
+    panels: Sequence[Panel],
+    by: Sequence[str],
+    look: Callable[..., dict[str, Any]],
+    *,
+    band: bool = True,
+) -> None:
     """Draw a curve for each group of runs into every panel: the mean over the runs, and their range as a band.
 
     Args:
@@ -160,7 +183,8 @@ def draw_curves(
         band: Whether to draw the range.
     """
     for key, own in numbers.groupby(list(by), dropna=False, sort=False):
-        options, lost = look(*key), int(own["diverged"].max())
+        options = look(*key)
+        lost = int(own["diverged"].max())
         if lost:
             count = lost + int(own["runs"].fillna(0).max())
             options = options | {"label": f"{options['label']} ({lost} of {count} diverged)"}

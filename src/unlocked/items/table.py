@@ -11,7 +11,8 @@ from typing import Any
 import pandas as pd
 
 NONE = "–"
-OURS, PUBLISHED = ", ours", ", published"  # ends of the headers of columns that stand side by side
+OURS = ", ours"  # ends of the headers of columns that stand side by side
+PUBLISHED = ", published"
 COLUMNS = 7  # a table with more columns than this is transposed if it has fewer rows
 Row = Mapping[str, Any]  # a row of a data frame
 Format = Callable[[Row], str]  # returns the text of a cell, e.g. `"{n} of {m}".format_map`
@@ -39,7 +40,8 @@ def mean_deviation(key: str, spec: str = ".1f", scale: float = 100.0, spread: st
     def printed(row: Row) -> str:
         text = number(key, spec, scale)(row)
         if text != NONE and row["runs"] > 1:
-            deviation, place = scale * row[f"{key}_deviation"], spec
+            deviation = scale * row[f"{key}_deviation"]
+            place = spec
             if spread and deviation > 0:
                 place = f".{max(0, -int(Decimal(f'{deviation:{spread}}').as_tuple().exponent))}f"
             text = f"{number(key, place, scale)(row)} ± {deviation:{place}}"
@@ -110,9 +112,14 @@ class Table:
 
 
 def tabulate(
-    shown: pd.DataFrame, row: str, cells: Mapping[str, Format], *, corner: str, notes: Sequence[str] = (),
+    shown: pd.DataFrame,
+    row: str,
+    cells: Mapping[str, Format],
+    *,
+    corner: str,
+    notes: Sequence[str] = (),
     numbers: pd.DataFrame | None = None,
-) -> Table:  # fmt: skip
+) -> Table:
     """Make a table from a frame of numbers. Rows and columns of the table have the order in which they first appear.
 
     Args:
@@ -132,6 +139,8 @@ def tabulate(
     texts = pd.DataFrame(list(printed.values()), index=pd.Index(printed, name=corner)).fillna(NONE)
     numeric = [all(re.match(rf"{NONE}|-?\d", text) for text in texts[name]) for name in texts]
     return Table.of_texts(
-        texts.reset_index(), numeric=(False, *numeric), notes=tuple(notes),
+        texts.reset_index(),
+        numeric=(False, *numeric),
+        notes=tuple(notes),
         numbers=shown if numbers is None else numbers,
-    )  # fmt: skip
+    )

@@ -270,7 +270,8 @@ class Run(Settings):
 
         The folder `runtime.data_root` may hold only a part of a data set.
         """
-        run, data = copy.copy(self), copy.copy(self.data_set)
+        run = copy.copy(self)
+        data = copy.copy(self.data_set)
         if data is not None:
             vars(data).pop("description", None)
             vars(data)["root"] = os.path.abspath(self.runtime.data_root)

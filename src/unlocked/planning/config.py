@@ -58,7 +58,8 @@ def read_yaml(path: Path) -> dict[str, Any]:
 
 def find_repeated_keys(node: yaml.Node | None) -> Iterator[str]:
     """Yield the keys that occur more than once in a mapping, for all mappings in a YAML document."""
-    waiting, seen = [node], set[int]()
+    waiting = [node]
+    seen = set[int]()
     while waiting:
         one = waiting.pop()
         if not isinstance(one, yaml.CollectionNode) or id(one) in seen:
@@ -220,7 +221,8 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
         say(f"scale {name}: these settings have had no effect since 0.2.0: {', '.join(idle)}")
     choices = paths.current_path(pilot_file(name))
     chosen = migrations.check_format(read_yaml(choices), choices) if choices.is_file() else {}
-    papers, cells = {}, {}
+    papers = {}
+    cells = {}
     for key, paper in PAPERS.items():
         with inside(key):
             papers[key] = build(paper.scale, values.pop(key, {}))
@@ -257,7 +259,8 @@ class RunFactory:
     """Makes the runs of one paper: combines the settings that they share with the points of an item's grid."""
 
     def __init__(self, paper: Paper, scale: Scale, runtime: Mapping[str, Any]) -> None:
-        self.paper, self.scale = paper, scale
+        self.paper = paper
+        self.scale = scale
         shared = flatten(read_yaml(CONFIGS / paper.key / "training.yaml"))
         shared |= flatten(scale.papers[paper.key].training)
         shared |= {f"runtime.{key}": value for key, value in runtime.items()}
@@ -320,7 +323,8 @@ def build_run_dropping_unused(kind: type[Run], flat: Mapping[str, Any], typed: C
 
     Returns the run and the names of the settings that were left out. Those in `typed` are an error instead.
     """
-    kept, idle = dict(flat), list[str]()
+    kept = dict(flat)
+    idle = list[str]()
     while True:
         try:
             return build_run(kind, kept), idle

@@ -76,7 +76,8 @@ def refuse_unusable(run: Run, processes: int) -> None:
 
     With `cuda`, the processes of a run are spread over all GPUs; with `cuda:N` they share one.
     """
-    device, there = run.device, count()
+    device = run.device
+    there = count()
     if index_of(device) >= there:
         advice = "use cuda" if there else driver_problem() or "use cpu"
         numbered = ", because a Slurm job numbers its own GPUs from 0" * (there > 0 and "SLURM_JOB_ID" in os.environ)

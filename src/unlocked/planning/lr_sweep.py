@@ -76,7 +76,8 @@ def list_cells(own: PaperScale, chosen: Mapping[str, Any]) -> list[Cell]:
 
 def build_cell(own: PaperScale, called: str, method: str, regime: PilotRegime, chosen: Mapping[str, Any]) -> Cell:
     """Return the cell of a method in the training setup named `called`, with the stored choice if there is one."""
-    name, settings = f"{called}/{method}", regime_of(own, called)
+    name = f"{called}/{method}"
+    settings = regime_of(own, called)
     values = flatten(own.pilot.methods[choose("pilot.methods", method, own.pilot.methods)])
     allowed = {key: tuple(value) if isinstance(value, (list, tuple)) else (value,) for key, value in values.items()}
     fits = {key: (settings[key],) for key in own.pilot.by if key in settings} | allowed

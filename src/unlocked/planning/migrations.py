@@ -89,7 +89,7 @@ class RemovedSettingError(SettingError):
 
 
 def check_format(values: Mapping[str, Any], where: Path | str, newest: int = FORMAT) -> dict[str, Any]:
-    """Return a stored mapping without its `format` entry. Raises `NewerFormatError` if this version does not know the format."""
+    """Return a stored mapping without its `format` entry. Raises `NewerFormatError` for an unknown format."""
     number = values.get("format", 1)
     if type(number) is not int or not 1 <= number <= newest:
         raise NewerFormatError(f"{where}: has format {number!r}, and this version reads 1 to {newest}: update unlocked")
@@ -188,7 +188,8 @@ def upgrade_scale_part(
     """Convert one paper's part of a scale. Returns its values, and the names of those that only `others` have."""
     known = {spec.name: spec for spec in specs(cls)}
     theirs = {spec.name: spec for other in others for spec in specs(other)}
-    idle, kept = [name for name in values if name not in known and name in theirs], {}
+    idle = [name for name in values if name not in known and name in theirs]
+    kept = {}
     for name, value in values.items():
         if name in known and known[name].nested and isinstance(value, Mapping):
             nested = [spec.kind for other in others for spec in specs(other) if spec.name == name]

@@ -60,7 +60,8 @@ class Item:
     @property
     def title(self) -> str:
         """What the item shows, preceded by the paper's number if there is one: `Figure 5: ...`."""
-        label, title = self.config.label, self.config.title
+        label = self.config.label
+        title = self.config.title
         return f"{label}: {title}" if label else title[:1].upper() + title[1:]
 
     @property
@@ -248,7 +249,8 @@ class Plan:
 
     def _read_claims(self, resolved: Resolved) -> list[str]:
         """Fill `claims` and return the ids of the runs that they need."""
-        head, entries = self.scale.head, read_yaml(CONFIGS / "claims.yaml")
+        head = self.scale.head
+        entries = read_yaml(CONFIGS / "claims.yaml")
         for name in head.undecided:
             choose("undecided", name, entries)
         for paper, own in self.scale.papers.items():
@@ -262,7 +264,8 @@ class Plan:
 
     def _plan_claim(self, key: str, claim: ClaimConfig) -> Claim:
         """Add the runs of a claim and return it, without limits that are the same as a deciding part at this scale."""
-        head, own = self.scale.head, self.scale.papers[claim.paper]
+        head = self.scale.head
+        own = self.scale.papers[claim.paper]
         parts = {name: self._part(name, part) for name, part in claim.parts.items()}
         deciding = {part.says for part in parts.values() if not part.limit}
         parts = {name: part for name, part in parts.items() if not (part.limit and part.says in deciding)}
@@ -332,7 +335,8 @@ class Plan:
 
     def caption(self, item: Item) -> str:
         """Return the caption of an item. It begins with the data and the networks of its runs."""
-        runs, own = [self.runs[name] for name in item.runs], item.config
+        runs = [self.runs[name] for name in item.runs]
+        own = item.config
         if own.paper_setting:
             first = captions.compare_settings(item.paper, own.paper_setting.strip(), runs, self.scale)
         else:
@@ -349,8 +353,13 @@ class Plan:
             "scale": self.scale.name,
             "about": self.scale.about,
             "items": [
-                {"name": i.name, "kind": i.config.kind, "label": i.config.label, "title": i.config.title,
-                 "runs": list(i.runs)}
+                {
+                    "name": i.name,
+                    "kind": i.config.kind,
+                    "label": i.config.label,
+                    "title": i.config.title,
+                    "runs": list(i.runs),
+                }
                 for i in items
             ],
             "runs": [
@@ -364,7 +373,7 @@ class Plan:
                 "seconds": round(sum(cost.seconds for cost in costs.values()), 1),
                 "memory_mb": max((cost.memory_mb for cost in costs.values()), default=0),
             },
-        }  # fmt: skip
+        }
 
 
 PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was preloaded with it

@@ -66,7 +66,8 @@ def read_user_values(paper: str) -> list[Value]:
 
     Raises `DataError` with file and line for an invalid value.
     """
-    path, items = FOLDER / f"{paper}.csv", CONFIGS / paper / "items.yaml"
+    path = FOLDER / f"{paper}.csv"
+    items = CONFIGS / paper / "items.yaml"
     return [*_read(path, items, path.stat().st_mtime_ns, items.stat().st_mtime_ns)] if path.is_file() else []
 
 
@@ -77,7 +78,8 @@ def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
     The result is cached, because every table needs it while Snakemake plans. `_changed` are the files' modification
     times, so that a changed file is read again.
     """
-    items, values = read_yaml(of), []
+    items = read_yaml(of)
+    values = []
     for number, cells in csv_reader.read_rows(path, "published values", COLUMNS, ("value", "deviation")):
         try:
             values.append(

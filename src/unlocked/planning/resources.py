@@ -80,8 +80,11 @@ def refuse_excess(run: Run, processes: int) -> None:
     if getattr(run.runtime, "precision", "float32") == "bfloat16" and not has_bfloat16(run.device):
         right = "this machine has no units for it, and would take about ten times as long as with float32"
         raise SettingError("runtime.precision", "bfloat16", f"{right}: use float32, or --runtime force=true")
-    cost, have, cores = run.estimate(), memory_of_machine(), os.cpu_count() or 1
-    need, force = cost.memory_mb * 2**20 * processes / run.processes, "or --runtime force=true"
+    cost = run.estimate()
+    have = memory_of_machine()
+    cores = os.cpu_count() or 1
+    need = cost.memory_mb * 2**20 * processes / run.processes
+    force = "or --runtime force=true"
     if run.runtime.threads > cores:
         raise SettingError(
             "runtime.threads", run.runtime.threads, f"this machine has {cores} cores: use as many, {force}"

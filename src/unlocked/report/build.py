@@ -40,11 +40,20 @@ def context(item: Item, plan: Plan, frames: Frames) -> Context:
     """Return the context for an item's function, given the data of its runs."""
     rate = note_of_rate(frames.runs) if item.config.kind == "figure" else ""  # tables state the rates in a note
     return Context(
-        name=item.name, title=item.title, caption=plan.caption(item) + rate + note_of_copies(frames.runs),
-        scale=plan.scale.name, frames=frames, seeds=plan.scale.seeds, settings=plan.scale.papers.get(item.paper),
-        claims=plan.claims, planned=len(item.runs), label=item.config.label, rates=describe_rates(item.paper, plan),
-        cells=item.cells, source=PAPERS[item.paper].source if item.paper in PAPERS else "",
-    )  # fmt: skip
+        name=item.name,
+        title=item.title,
+        caption=plan.caption(item) + rate + note_of_copies(frames.runs),
+        scale=plan.scale.name,
+        frames=frames,
+        seeds=plan.scale.seeds,
+        settings=plan.scale.papers.get(item.paper),
+        claims=plan.claims,
+        planned=len(item.runs),
+        label=item.config.label,
+        rates=describe_rates(item.paper, plan),
+        cells=item.cells,
+        source=PAPERS[item.paper].source if item.paper in PAPERS else "",
+    )
 
 
 def describe_rates(paper: str, plan: Plan) -> str:

@@ -25,9 +25,11 @@ from unlocked.vision.networks import NETWORKS
 
 TAKEN = ["s", "cpu_time", "max_rss"]  # benchmark columns: wall and CPU time in seconds, peak memory in MB
 HEADER = {
-    "alone_minutes": "minutes, alone", "share_minutes": "minutes, share", "core_minutes": "core minutes, share",
+    "alone_minutes": "minutes, alone",
+    "share_minutes": "minutes, share",
+    "core_minutes": "core minutes, share",
     "memory_mb": "memory, MB",
-}  # fmt: skip
+}
 FORMATS = dict.fromkeys(HEADER, "{:.1f}") | {"memory_mb": "{:.0f}"}
 
 
@@ -77,9 +79,11 @@ def by_item(took: pd.DataFrame, needs: Mapping[str, Sequence[str]]) -> pd.DataFr
     or table; several may need the same job.
     """
     readers = pd.Series(list(itertools.chain(*needs.values()))).value_counts()
-    share, rows = took.div(readers.reindex(took.index), axis=0), {}
+    share = took.div(readers.reindex(took.index), axis=0)
+    rows = {}
     for name, parts in needs.items():
-        own, part = took.loc[parts], share.loc[parts]
+        own = took.loc[parts]
+        part = share.loc[parts]
         minutes = own["s"].sum(min_count=1) / 60  # NaN if no run has a recorded time
         rows[name] = (minutes, part["s"].sum() / 60, part["cpu_time"].sum() / 60, own["max_rss"].max())
     spent = took["s"].sum() / 60

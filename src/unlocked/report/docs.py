@@ -65,7 +65,8 @@ def _sum_up(parts: list[dict[str, Any]]) -> str:
 
 def accuracies(sources: Sources) -> str:
     """Return two small tables with test accuracies, one for each paper's methods: means and deviations over seeds."""
-    small, large = by_method(photographs()), by_method(photographs(), "acid_larger_setting")
+    small = by_method(photographs())
+    large = by_method(photographs(), "acid_larger_setting")
     ring = [(label, *(over_seeds(runs[label]["test_accuracy"]) for runs in (small, large))) for label in small]
     header = ["test accuracy (%), ring of 16 workers", "CIFAR-10", IMAGENET]
     return "\n\n".join([markdown(header, ring), in_blocks(sources)])
@@ -73,7 +74,9 @@ def accuracies(sources: Sources) -> str:
 
 def in_blocks(sources: Sources) -> str:
     """Return accuracies of forward gradients on both data sets, with estimates in the activities and in the weights."""
-    photos, table, rows = to_frames(finished(photographs(), IN_8_BLOCKS)), sources.table(GUESSES_OF), []
+    photos = to_frames(finished(photographs(), IN_8_BLOCKS))
+    table = sources.table(GUESSES_OF)
+    rows = []
     # In the weights, use only the estimates with one coefficient per tensor, not those with one per sample.
     usual = table["space"].ne("weight") | table["averaged"].eq(True)
     for label, chosen in IN_BLOCKS.items():
@@ -146,10 +149,16 @@ def on_photographs(_: Sources) -> str:
     header = ["method", "average of all workers (%)", "single workers (%)", "test loss", "seeds", IMAGENET]
     large = by_method(photographs(), "acid_larger_setting")
     rows = [
-        (label, over_seeds(own["test_accuracy"]), over_seeds(own["worker_test_accuracy_mean"].dropna()),
-         over_seeds(own["test_loss"], 1, ".3f"), str(len(own)), over_seeds(large[label]["test_accuracy"]))
+        (
+            label,
+            over_seeds(own["test_accuracy"]),
+            over_seeds(own["worker_test_accuracy_mean"].dropna()),
+            over_seeds(own["test_loss"], 1, ".3f"),
+            str(len(own)),
+            over_seeds(large[label]["test_accuracy"]),
+        )
         for label, own in by_method(photographs()).items()
-    ]  # fmt: skip
+    ]
     more = (table(photographs()) for table in (by_rate, by_data, by_guess))
     return "\n\n".join([markdown(header, rows), *more])
 
@@ -176,7 +185,8 @@ def verdicts_on_photographs(_: Sources) -> str:
 
 def still_missing(sources: Sources) -> str:
     """Return a sentence with the estimated core-hours until all parts of all claims are judged."""
-    done, hours = {one.run_id for one in sources.finished}, []
+    done = {one.run_id for one in sources.finished}
+    hours = []
     for claim in sources.plan.claims.values():
         if runs := [run for name, run in claim.runs.items() if name not in done]:
             hours.append(f"{claim.id} {sum(run.estimate().seconds for run in runs) / 3600:.1f}")
@@ -185,7 +195,8 @@ def still_missing(sources: Sources) -> str:
 
 def by_rate(sources: Sources) -> str:
     """Return accuracies of ResNet-18, a row per method and a column per learning rate."""
-    known, rows = to_frames(finished(sources, "acid_learning_rate")), []
+    known = to_frames(finished(sources, "acid_learning_rate"))
+    rows = []
     rates = sorted(known.values("optim.lr"))
     for label, (method, rate) in ON_THE_RING.items():
         own = known.select(method=method, rate=rate)
@@ -215,7 +226,8 @@ def by_data(sources: Sources) -> str:
 
     Each method is shown at a common learning rate and at its best one.
     """
-    table, common = sources.table(BY_DATA), sources.plan.scale.plain()["acid"]["regimes"]["mlp"]["optim.lr"]
+    table = sources.table(BY_DATA)
+    common = sources.plan.scale.plain()["acid"]["regimes"]["mlp"]["optim.lr"]
     rows = []
     for method, runs in table.groupby("row", sort=False):
         rows.append([str(method)])
@@ -242,7 +254,8 @@ MEANS = (
     "Mixed: on some data sets. A5, A13 and A14 are computed; A11 and A12 use a perceptron. Our auxiliary nets have 4\n"
     "channels instead of 32. [Effects, conditions and our own claims](docs/verdicts.md)."
 )
-GUESSES_OF, WITH_OWN_RATES = "forward_gradient/accuracy_8_blocks.csv", "acid/batch_norm.csv"
+GUESSES_OF = "forward_gradient/accuracy_8_blocks.csv"
+WITH_OWN_RATES = "acid/batch_norm.csv"
 TABLES = (GUESSES_OF, WITH_OWN_RATES)  # quoted from the scale `reduced`, besides verdicts and runs
 IN_8_BLOCKS = "forward_gradient_accuracy_8_blocks"
 IMAGENET = "200 classes of ImageNet"
@@ -276,7 +289,8 @@ BLOCKS: dict[tuple[str, str], Callable[[Sources], str]] = {  # functions that ma
 
 def renewed(text: str, mark: str, block: str) -> str:
     """Return the text with everything between `<!-- mark -->` and `<!-- end mark -->` replaced by `block`."""
-    start, end = f"<!-- {mark} -->", f"<!-- end {mark} -->"
+    start = f"<!-- {mark} -->"
+    end = f"<!-- end {mark} -->"
     if start not in text or end not in text:
         raise DataError(f"no place for {mark}: {start} ... {end}")
     return re.sub(f"{re.escape(start)}.*?{re.escape(end)}", lambda _: f"{start}\n{block}\n{end}", text, flags=re.DOTALL)
@@ -322,7 +336,8 @@ def stale(sources: Sources) -> list[Path]:
 
 def write(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
-    old, texts = stale(sources), pages(sources)
+    old = stale(sources)
+    texts = pages(sources)
     for path in old:
         paths.writable_path(path).parent.mkdir(parents=True, exist_ok=True)
         if path == PICTURE:

@@ -40,7 +40,8 @@ TOOK: dict[str, tuple[str, Callable[[float], str]]] = {  # columns of the list o
 
 def overview(sources: Sources, built: list[bool]) -> dict[str, str]:
     """Return the facts at the top of the page, such as scale, seeds, data and number of runs."""
-    plan, runs = sources.plan, sources.runs.runs
+    plan = sources.plan
+    runs = sources.runs.runs
     origin = origin_of(runs)
     known = runs if origin else sources.frames.runs
     number = counted(known, len(plan.runs), origin)
@@ -98,7 +99,8 @@ def list_of_runs(paper: str, sources: Sources) -> pd.DataFrame:
 
     It shows how each run ended, what it cost, and the figures and tables that use it.
     """
-    plan, known = sources.plan, sources.runs
+    plan = sources.plan
+    known = sources.runs
     planned = pd.Index([name for name, run in plan.runs.items() if run.paper == paper], dtype=object)
     names = planned.append(known.runs.index[known.column("paper") == paper]).unique()
     runs = Frames(known.runs.reindex(names), known.history)
@@ -117,7 +119,8 @@ def groups_of_runs(paper: str, sources: Sources, groups: Mapping[str, str]) -> d
 
     `groups` maps the names of planned runs to the names of their groups.
     """
-    table, (usual, different) = list_of_runs(paper, sources), settings_of(paper, sources.plan, groups)
+    table = list_of_runs(paper, sources)
+    (usual, different) = settings_of(paper, sources.plan, groups)
     found = table.groupby(table["Run"].map(lambda run: groups.get(run, run)), sort=False)
     items = found["Items"].agg(lambda all_: list(dict.fromkeys(name for names in all_ for name in names)))
     own = [
@@ -241,7 +244,8 @@ def seeds_of(names: Iterable[str], sources: Sources) -> str:
 
 def measured(part: Mapping[str, Any]) -> str:
     """Format an effect with its unit, e.g. `ratio 0.458 [0.415, 0.506]` or `−2.46 [−2.73, −2.19] percentage points`."""
-    interval, unit = str(part["interval"]), part["unit"]
+    interval = str(part["interval"])
+    unit = part["unit"]
     if interval == NONE:
         return interval
     return f"{interval} {unit}" if unit == "percentage points" else f"{unit} {interval}"
@@ -282,7 +286,8 @@ def render(sources: Sources) -> str:
     """Return the HTML page. It contains all that it shows and loads nothing; its only script filters what is shown."""
     from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-    scales, scale = {own.plan.scale.name: own for own in sources.beside()}, sources.plan.scale.name
+    scales = {own.plan.scale.name: own for own in sources.beside()}
+    scale = sources.plan.scale.name
     shown = {group: [columns_of(item, scales, sources) for item in sources.items(group)] for group in (*PAPERS, CLAIMS)}
     matrix = verdict_rows(scales)
     script = (TEMPLATES / "page.js").read_text()

@@ -14,7 +14,8 @@ from PIL import Image
 
 COLORS = 256  # colours of a figure: it looks the same, and the file has a third of the size
 SMALL = (288, 160)  # size limit of a preview in pixels, twice its size on the page
-INK, DARK = 250, 90  # grey values: below INK something is drawn, below DARK it can be an axis
+INK = 250  # grey value below which something is drawn
+DARK = 90  # below which it can be an axis
 AXIS = 0.12  # shortest length of an axis, relative to the figure's width
 TICK = 16  # upper limit of the length of ticks, in pixels
 
@@ -41,11 +42,13 @@ def tiles(path: Path, width: int) -> list[list[Tile]]:
     rows = [(0, row, [0, *columns, whole.width])]
     if row < whole.height:
         rows.append((row, whole.height, [0, *middle(ink[row:].max(axis=0)), whole.width]))
-    small, made = with_few_colors(whole), []
+    small = with_few_colors(whole)
+    made = []
     for top, bottom, places in rows:
         drawn = np.flatnonzero(ink[top:bottom].any(axis=0))
         if len(rows) > 1:  # cut off the margins, so that text stays legible on narrow screens
-            places[0], places[-1] = int(drawn[0]), int(drawn[-1]) + 1
+            places[0] = int(drawn[0])
+            places[-1] = int(drawn[-1]) + 1
         made.append(
             [tile(small.crop((left, top, right, bottom)), width / whole.width) for left, right in pairwise(places)]
         )
@@ -94,14 +97,16 @@ def cuts(grey: NDArray[np.uint8]) -> tuple[list[int], int]:
     If some panels share an axis, the figure is not cut: there are no columns, and the row is the figure's height.
     """
     height, width = grey.shape
-    ink, dark = grey < INK, grey < DARK
+    ink = grey < INK
+    dark = grey < DARK
     lengths = dark.sum(axis=1)
     axis = int(np.flatnonzero(lengths >= 0.9 * lengths.max())[-1])  # row of the lowest x axis
     below = edges(ink[axis:].max(axis=1))  # ticks, tick labels, axis label; then what belongs to all panels
     if len(below) < 6:
         return [], height
     row = axis + sum(below[5:7]) // 2 if len(below) > 6 else height
-    ends, found = edges(dark[axis]), []
+    ends = edges(dark[axis])
+    found = []
     spans = [(left, right) for left, right in zip(ends[::2], ends[1::2], strict=True) if right - left > AXIS * width]
     for (_, left), (right, _) in pairwise(spans):
         empty = edges(~ink[:row, left:right].max(axis=0))

@@ -45,9 +45,13 @@ def gains(ax: Axes, verdicts: pd.DataFrame) -> None:
         effect, low, high = (known[name][key] for name in ("effect", "low", "high"))
         ax.errorbar(effect, y, xerr=[[effect - low], [high - effect]], fmt="o", color=style.BLACK, markersize=4)
         ax.annotate(
-            label, (0, y - 0.2), (3 if effect > 0 else -3, 0), textcoords="offset points", fontsize=7,
+            label,
+            (0, y - 0.2),
+            (3 if effect > 0 else -3, 0),
+            textcoords="offset points",
+            fontsize=7,
             ha="left" if effect > 0 else "right",
-        )  # fmt: skip
+        )
     ax.axvline(0, color=style.BLACK, linewidth=0.8)
     ax.set(yticks=[], ylim=(len(shown) - 0.5, -0.9), xlabel="A²CiD² − baseline (percentage points)")
     ax.margins(x=0.45)

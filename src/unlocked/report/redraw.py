@@ -31,7 +31,8 @@ from unlocked.store.record import Record, to_frames
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item from shipped results; returns the paths of its files. Raises `DataError` if it was not shipped."""
     sources = Sources(plan, results, FIGURES)
-    records, stem = known_runs(item, sources), item.stem(Path(), sources.plan.scale.name)
+    records = known_runs(item, sources)
+    stem = item.stem(Path(), sources.plan.scale.name)
     wanted = sources.runs.runs.index.intersection(item.runs) if item.paper == CLAIMS else item.runs
     if len(records) == len(wanted) and (records or not item.runs):  # claims can be judged by some of their runs
         context = builds.context(item, sources.plan, to_frames(records))
@@ -58,7 +59,8 @@ def refuse_others(item: Item, sources: Sources) -> None:
     if item.paper == CLAIMS and shipped and shipped <= {*item.runs} and not sources.plan.overrides:
         return  # claims that need more runs were shipped as not run
     if shipped != {*item.runs}:
-        lost, new = len(shipped - {*item.runs}), len({*item.runs} - shipped)
+        lost = len(shipped - {*item.runs})
+        new = len({*item.runs} - shipped)
         what = f"these settings leave out {lost} and add {new} of the {len(shipped)} runs that its numbers are from"
         raise DataError(f"{item.name}: {what}: undo them, or train without reuse=shipped")
 

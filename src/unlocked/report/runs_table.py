@@ -48,7 +48,8 @@ def group(run: Run) -> str:
 
 def table(sources: Sources) -> pd.DataFrame:
     """Return one row per finished run, in the order of the plan."""
-    plan, frames = sources.plan, sources.frames
+    plan = sources.plan
+    frames = sources.frames
     frames = frames.assign(
         history=pd.Series({name: digest(rows) for name, rows in frames.history.groupby("run")}, dtype=object),
         config=[plan.runs[name].hash[:16] for name in frames.runs.index],
@@ -68,7 +69,8 @@ def write(sources: Sources, path: Path) -> Path:
     If `path` is the usual place of the scale's table, rows and records of the existing files are kept for planned runs
     that are not recorded here. This merges results that were computed on several disks.
     """
-    usual, own = path == sources.figures / sources.plan.scale.name / "runs.csv", table(sources)
+    usual = path == sources.figures / sources.plan.scale.name / "runs.csv"
+    own = table(sources)
     there = sources.table_of_runs if usual else path
     if own.empty and there.is_file():
         raise DataError(f"{there}: stays as it is, because no run of this scale is recorded in {sources.results}")
@@ -92,7 +94,8 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
 
     Returns a message with their number.
     """
-    path, plan = sources.shipped_runs if path == SHIPPED else path.with_suffix(".zip"), sources.plan
+    path = sources.shipped_runs if path == SHIPPED else path.with_suffix(".zip")
+    plan = sources.plan
     if not path.is_file():
         raise DataError(f"{path}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
     made = archive.restore_records(path, sources.results, plan.runs)
@@ -133,7 +136,8 @@ def accuracy_changes(now: pd.DataFrame, then: pd.DataFrame) -> list[str]:
     points = 100 * (now["test_accuracy"] - then["test_accuracy"])[counted].dropna()
     if len(points) < FEWEST:
         return []
-    mean, size = summarise(points.tolist(), log=False), points.abs()
+    mean = summarise(points.tolist(), log=False)
+    size = points.abs()
     interval = f", 95 % interval [{mean.low:+.2f}, {mean.high:+.2f}]" if mean.freedom else ""
     return [
         f"change of test accuracy in points, over {len(points)} runs that completed twice and are not the same:",

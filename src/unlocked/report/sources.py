@@ -33,24 +33,60 @@ from unlocked.vision.data import DATASETS
 
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
 LARGEST_DOWNLOAD = 300_000  # bytes; larger files are not embedded in the page
-SHIPPED, EARLIER = "shipped with this version", "built here earlier"
+SHIPPED = "shipped with this version"
+EARLIER = "built here earlier"
 FIGURES = paths.FIGURES
 SUMS = FIGURES / "SHA256SUMS"  # checksums of the shipped tables, for `sha256sum -c`
 COLUMNS = (
-    "paper", "status", "seed", "test_accuracy", "train_loss", "consensus_distance", "history", "gradients",
-    "communications", "seconds", "memory_mb", "config", "code", "commit", "modified", "data", "data_sha256",
-    "processor", "threads", "python", "torch", "items", "group", "data_copies", "generation", "format",
-)  # fmt: skip
+    "paper",
+    "status",
+    "seed",
+    "test_accuracy",
+    "train_loss",
+    "consensus_distance",
+    "history",
+    "gradients",
+    "communications",
+    "seconds",
+    "memory_mb",
+    "config",
+    "code",
+    "commit",
+    "modified",
+    "data",
+    "data_sha256",
+    "processor",
+    "threads",
+    "python",
+    "torch",
+    "items",
+    "group",
+    "data_copies",
+    "generation",
+    "format",
+)
 NUMBERS = (
-    "seed", "test_accuracy", "train_loss", "consensus_distance", "gradients", "communications", "seconds", "memory_mb",
-    "threads", "format",
-)  # fmt: skip
+    "seed",
+    "test_accuracy",
+    "train_loss",
+    "consensus_distance",
+    "gradients",
+    "communications",
+    "seconds",
+    "memory_mb",
+    "threads",
+    "format",
+)
 METRICS = ["test_accuracy", "train_loss", "consensus_distance"]  # the final values in a table of runs
 LATER = ("group", "data_copies", "generation", "format")  # columns that older tables lack
 RENAMED = {
-    "gradients": "counts.gradients", "communications": "counts.communications", "seconds": "wall_seconds",
-    "modified": "dirty", "data": "data.name", "data_sha256": "data_checksum",
-}  # fmt: skip  # names of these columns in `Frames`
+    "gradients": "counts.gradients",
+    "communications": "counts.communications",
+    "seconds": "wall_seconds",
+    "modified": "dirty",
+    "data": "data.name",
+    "data_sha256": "data_checksum",
+}  # names of these columns in `Frames`
 
 
 def read_runs(path: Path) -> pd.DataFrame:
@@ -198,7 +234,8 @@ class Sources:
         The last have an empty history, and a summary with only status, final values and commit.
         """
         known = {one.run_id: one for one in self.finished} | self.retrained
-        rest, folder = self.planned_but(known.values()), self.results / self.plan.scale.name / "final_values"
+        rest = self.planned_but(known.values())
+        folder = self.results / self.plan.scale.name / "final_values"
         empty = pd.DataFrame(columns=list(record.HISTORY))
         rows = self.shipped_table.filter(rest, axis="index").to_dict("index")
         return known | {
@@ -228,15 +265,24 @@ class Sources:
 
 def show(item: Item, sources: Sources) -> dict[str, Any]:
     """Return what reports show of an item. Both `picture` and `table` are None if the item has not been built."""
-    runs, scale = sources.runs_of(item), sources.plan.scale.name
+    runs = sources.runs_of(item)
+    scale = sources.plan.scale.name
     stem = sources.found(item.stem(Path(), scale).with_suffix(".json")).with_suffix("")
     origin = origin_of(runs)
     shown = {
-        "name": item.name, "kind": item.config.kind, "scale": scale, "command": sources.command(item.name),
-        "title": item.title, "caption": sources.plan.caption(item), "runs": list(runs.index),
-        "facts": facts(runs, scale, len(item.runs), origin), "picture": None, "table": None, "downloads": [],
+        "name": item.name,
+        "kind": item.config.kind,
+        "scale": scale,
+        "command": sources.command(item.name),
+        "title": item.title,
+        "caption": sources.plan.caption(item),
+        "runs": list(runs.index),
+        "facts": facts(runs, scale, len(item.runs), origin),
+        "picture": None,
+        "table": None,
+        "downloads": [],
         "built": all(stem.with_suffix(f".{suffix}").is_file() for suffix in item.suffixes if suffix != "json"),
-    }  # fmt: skip
+    }
     if shown["built"]:
         shown |= as_built(stem, item.config.kind) | ({"facts": shown["facts"]} if origin else {})
         files = [(label, stem.with_suffix(f".{kind}")) for kind, label in DOWNLOADS.items()]

@@ -27,7 +27,8 @@ from unlocked.store.integrity import unseal_summary
 from unlocked.store.record import HISTORY, Record
 
 FORMAT = 1  # version of the file format, stored in the first line of `runs.jsonl`
-SETTINGS, HISTORIES = "runs.jsonl", "histories.parquet"
+SETTINGS = "runs.jsonl"
+HISTORIES = "histories.parquet"
 PERSONAL = ("data_root", "wandb_entity", "wandb_project")  # runtime settings that would be wrong for anyone else
 
 
@@ -51,7 +52,8 @@ def compress_histories(table: pd.DataFrame) -> bytes:
 
 def pack(records: Iterable[Record], path: Path) -> Path:
     """Write records into one file and return its path."""
-    lines, histories = [json.dumps({"format": FORMAT})], []
+    lines = [json.dumps({"format": FORMAT})]
+    histories = []
     for one in records:
         lines.append(
             json.dumps({"settings": portable_settings(one.run), "summary": unseal_summary(one.summary)}, sort_keys=True)
@@ -82,7 +84,8 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
             table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
     except Exception as error:  # a damaged file can raise anything
         raise DataError(f"{path}: cannot be read ({named(error)})") from None
-    rows, histories = table.groupby("run", observed=True).indices, table.drop(columns="run").astype(HISTORY)
+    rows = table.groupby("run", observed=True).indices
+    histories = table.drop(columns="run").astype(HISTORY)
     for line in lines:
         name = line["summary"]["run_id"]
         if only is None or name in only:

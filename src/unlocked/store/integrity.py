@@ -59,8 +59,8 @@ def unseal_summary(summary: dict[str, Any]) -> dict[str, Any]:
 def find_damage(folder: Path) -> str | None:
     """Return what is wrong with the record in a folder, or None if it is intact.
 
-    The files of old records without digests cannot be checked and are assumed to be intact. Raises `NewerFormatError` for
-    a record that a later version wrote, because it must not be replaced.
+    The files of old records without digests cannot be checked and are assumed to be intact. Raises `NewerFormatError`
+    for a record that a later version wrote, because it must not be replaced.
     """
     try:
         summary = migrations.read_stored_summary(folder)

@@ -84,7 +84,8 @@ class Record:
 
         The columns are the settings by dotted name, the status, final metrics, event counts, cost and provenance.
         """
-        summary, made = self.summary, self.summary["provenance"]
+        summary = self.summary
+        made = self.summary["provenance"]
         return {
             **flatten(self.run.identity()),
             "runtime.device": self.run.device,

@@ -47,7 +47,8 @@ LONGEST_ID = 64  # characters in W&B's ids and tags
 LONGEST_NAME = 128  # in its names of groups and artifacts
 RESERVED = r"[:;,#?/'\\%]|\s+$"  # not allowed in ids
 DELETED = re.compile("created and deleted|Duplicate entry")  # how new and old servers refuse the id of a deleted run
-RETRAINED, NO_HISTORY = "history:retrained", "history:none"  # tags of runs that were shipped without their histories
+RETRAINED = "history:retrained"  # tags of runs that were shipped without their histories
+NO_HISTORY = "history:none"
 NOTES = {
     RETRAINED: "Trained again for its curves, on another processor. Tables and verdicts use the first training.",
     NO_HISTORY: "Only settings and final values are known, from runs.csv.",
@@ -61,8 +62,11 @@ class Mirror:
     """
 
     def __init__(self, run: Run, folder: Path, items: Iterable[str]) -> None:
-        self.run, self.folder, self.items = run, folder, items
-        self.begun, self.sent = False, 0
+        self.run = run
+        self.folder = folder
+        self.items = items
+        self.begun = False
+        self.sent = 0
         self._wandb: Any = None
         self._wanted = run.runtime.wandb != "disabled"
 
@@ -75,7 +79,8 @@ class Mirror:
         if not self.begun:
             self._later(self._start, continued)
         self._later(self._log, rows[self.sent :])
-        self.begun, self.sent = True, len(rows)
+        self.begun = True
+        self.sent = len(rows)
 
     def close(self, exit_code: int, final: Mapping[str, Any]) -> None:
         """Set the final values of the W&B run and end it. Blocks until W&B has written everything."""
@@ -133,7 +138,8 @@ def move_into_record(folder: Path) -> Path:
 
     They stay where they are if the run has no record yet, or if the record already contains W&B files.
     """
-    own, place = working_folder(folder), folder / "wandb"
+    own = working_folder(folder)
+    place = folder / "wandb"
     if not (folder / "summary.json").is_file() or place.exists():
         return own / "wandb"
     (own / "wandb").rename(place)
@@ -179,7 +185,8 @@ def fit_tag(tag: str) -> str:
 
 def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, continued: bool) -> Any:
     """Open the W&B run of a training. A resumed training keeps its earlier id, unless that run was deleted."""
-    online, name = mode == "online" and is_reachable(), id_of(run, folder, continued)
+    online = mode == "online" and is_reachable()
+    name = id_of(run, folder, continued)
     if not online:
         for older in (
             working_folder(folder),
@@ -207,7 +214,8 @@ def replay(one: Record, items: Iterable[str], mark: str = "", *, new_id: bool = 
     random. The run is written in a temporary folder, so that a killed process leaves no incomplete one. `mark` is an
     additional tag, a key of `NOTES`.
     """
-    run, summary = one.run, unseal_summary(one.summary)
+    run = one.run
+    summary = unseal_summary(one.summary)
     known = hashlib.sha256(json.dumps(summary, sort_keys=True).encode()).hexdigest()
     name = fit_name(f"{run.id}-{secrets.token_hex(4) if new_id else known[:8]}")
     tags = tags_of(run, items, summary["provenance"]["commit"]) + [mark] * bool(mark)

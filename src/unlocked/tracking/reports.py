@@ -97,7 +97,9 @@ def panels(item: Item, sources: Sources, groups: int) -> list[Any]:
 
 def panel(kind: str, metric: str, place: int, groups: int) -> Any:
     """Return a plot over time, or a bar plot of final values, at position `place` in a grid with two columns."""
-    reports, title, x = library(), metric.replace("_", " "), X_AXIS.get(kind, "")
+    reports = library()
+    title = metric.replace("_", " ")
+    x = X_AXIS.get(kind, "")
     common = {"groupby_aggfunc": "mean", "groupby_rangefunc": "minmax", "max_runs_to_show": groups}
     common["layout"] = reports.Layout(x=12 * (place % 2), y=7 * (place // 2), w=12, h=7)
     if kind == "final":
@@ -113,7 +115,8 @@ def tagged(*tags: str) -> str:
 
 def pictures(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
     """Return a panel with figures, which are images of the scale's summary run."""
-    reports, own = library(), tagged("summary", f"scale:{sources.plan.scale.name}")
+    reports = library()
+    own = tagged("summary", f"scale:{sources.plan.scale.name}")
     layout = reports.Layout(x=0, y=0, w=24, h=12)
     return reports.PanelGrid(
         runsets=[reports.Runset(**to, name="summary", filters=own)],
@@ -123,7 +126,8 @@ def pictures(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
 
 def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
     """Return the panels of an item, which plot the runs that have the tags of this item and of the scale."""
-    reports, (keys, groups) = library(), grouping(item, sources)
+    reports = library()
+    (keys, groups) = grouping(item, sources)
     runs = reports.Runset(
         **to,
         name=item.name,
@@ -149,7 +153,8 @@ def caveats(item: Item, sources: Sources) -> list[str]:
 
 def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     """Return an item's section: title, picture or table, caption, curves, and the command that rebuilds it."""
-    reports, shown = library(), show(item, sources)
+    reports = library()
+    shown = show(item, sources)
     if not shown["built"]:
         seen = reports.MarkdownBlock(text="*Not built.*")
     elif shown["table"]:
@@ -176,7 +181,9 @@ def finding(judged: pd.DataFrame) -> str:
 
 def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
     """Return the reports, keyed by paper. Without a destination, this needs no server."""
-    reports, scale, made = library(), sources.plan.scale, {}
+    reports = library()
+    scale = sources.plan.scale
+    made = {}
     judged = claims.read(sources.verdicts)
     effects = [item.name for item in sources.items(CLAIMS) if show(item, sources)["picture"]]
     for key, paper in PAPERS.items():
@@ -217,7 +224,8 @@ def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[st
 
 def first_screen(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
     """Return a saved view of the scale's runs: the metrics that most figures use, with mean and range over seeds."""
-    scale, items = sources.plan.scale.name, sources.plan.items.values()
+    scale = sources.plan.scale.name
+    items = sources.plan.items.values()
     plotted = Counter(metric for item in items for own in item.config.panels.values() for metric in own)
     drawn = [panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))]
     return saved_view(scale, f"Runs, {scale} scale", drawn, tagged(f"scale:{scale}"), ["JobType", "Group"], to)
@@ -256,7 +264,8 @@ def write(sources: Sources) -> list[Path]:
 
 def listing(sources: Sources, to: dict[str, str]) -> str:
     """Return a text that lists what an upload would send, and where to."""
-    known, made = sources.mirrored.values(), definitions(sources)
+    known = sources.mirrored.values()
+    made = definitions(sources)
     folders = sync.list_pending(known)
     size = sum(path.stat().st_size for folder in folders for path in folder.glob("*.wandb"))
     where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
@@ -288,7 +297,8 @@ def upload(sources: Sources) -> list[str]:
 
 def _address(url: str, to: dict[str, str], pages: str) -> str:
     """Return the address of a view or report below that of W&B's `pages`, whose path `wandb_workspaces` leaves out."""
-    project, parts = f"/{to['entity']}/{to['project']}", urlsplit(url)
+    project = f"/{to['entity']}/{to['project']}"
+    parts = urlsplit(url)
     below = parts.path.removeprefix(urlsplit(pages).path.rstrip("/") + project).removeprefix(project)
     return pages.rstrip("/") + quote(project + below, safe="/=,") + f"?{parts.query}" * bool(parts.query)
 

@@ -25,7 +25,8 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     """
     import wandb
 
-    scale, folder = sources.plan.scale.name, sources.results / sources.plan.scale.name
+    scale = sources.plan.scale.name
+    folder = sources.results / sources.plan.scale.name
     folder.mkdir(parents=True, exist_ok=True)
     name, exists = _id_in_project(sources, to) if mode == "online" else (_id(scale), False)
     run = wandb.init(

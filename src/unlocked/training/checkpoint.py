@@ -38,7 +38,9 @@ class Checkpoint:
 
     def __init__(self, training: Training, recorder: Recorder, images: str = "") -> None:
         """`images` is the checksum of the data set."""
-        self.training, self.recorder, self.images = training, recorder, images
+        self.training = training
+        self.recorder = recorder
+        self.images = images
         self.folder = record.partial_folder(recorder.folder)
         self.identity = f"{recorder.run.hash} {recorder.code}"
         self.saved = time.monotonic()
@@ -94,11 +96,14 @@ class Checkpoint:
 
         Raises `ValueError` if the training has no such position.
         """
-        recorder, span, done = self.recorder, index(state["span"]), index(state["done"])
+        recorder = self.recorder
+        span = index(state["span"])
+        done = index(state["done"])
         if span not in range(self.training.spans) or done not in range(self.training.length(span) + 1):
             raise ValueError(f"there are no {done} steps of span {span}")
         self.training.restore(state["training"])
-        recorder.rows, recorder.resumed = state["rows"], state["resumed"] + 1
+        recorder.rows = state["rows"]
+        recorder.resumed = state["resumed"] + 1
         recorder.started -= state["seconds"]
         where = f"after {human_time(recorder.seconds)} of training, in part {span + 1} of {self.training.spans}"
         say(f"{recorder.folder.name} continues from its checkpoint, {where}")
@@ -109,7 +114,8 @@ class Checkpoint:
 
         `done` is the number of steps done in the span.
         """
-        recorder, stop = self.recorder, self.recorder.stop and self.recorder.stop.requested
+        recorder = self.recorder
+        stop = self.recorder.stop and self.recorder.stop.requested
         if stop or time.monotonic() - self.saved > 60 * recorder.run.runtime.checkpoint_minutes:
             state = {
                 "format": FORMAT,
@@ -127,7 +133,8 @@ class Checkpoint:
 
 def save_checkpoint(state: dict[str, Any], folder: Path) -> None:
     """Write a checkpoint and then delete older ones. It gets its final name once its content is on disk."""
-    new, older = folder / "checkpoint.new", list(folder.glob("checkpoint-*.pt"))
+    new = folder / "checkpoint.new"
+    older = list(folder.glob("checkpoint-*.pt"))
     new.open("wb").close()  # raises a specific error if the file cannot be written; torch.save does not
     torch.save(state, new)
     integrity.flush(new)

@@ -57,10 +57,13 @@ class Recorder:
     """Collects the history of a run, copies it to W&B, and writes the record at the end."""
 
     def __init__(self, folder: Path, run: Run, items: Iterable[str] = (), stop: Stop | None = None) -> None:
-        self.folder, self.run, self.stop = folder, run, stop
+        self.folder = folder
+        self.run = run
+        self.stop = stop
         self.code = run.code
         self.rows: list[dict[str, Any]] = []
-        self.started, self.resumed = time.perf_counter(), 0
+        self.started = time.perf_counter()
+        self.resumed = 0
         self.total = run.estimate().gradients
         forget_peak_memory(run.device)
         record.partial_folder(folder).mkdir(parents=True, exist_ok=True)

@@ -24,9 +24,17 @@ SMALLEST_HIDDEN = 4
 
 
 def build(
-    name: str, *, channels: int, classes: int, hidden: int, norm: str, remaining: Sequence[nn.Module] = (),
-    released: bool = False, init: str = "default", sides: Sequence[int] = (32, 32),
-) -> nn.Module:  # fmt: skip
+    name: str,
+    *,
+    channels: int,
+    classes: int,
+    hidden: int,
+    norm: str,
+    remaining: Sequence[nn.Module] = (),
+    released: bool = False,
+    init: str = "default",
+    sides: Sequence[int] = (32, 32),
+) -> nn.Module:
     """Build one auxiliary net, which maps (N, channels, any height, any width) to scores (N, classes).
 
     There are five kinds:
@@ -88,9 +96,16 @@ def build_all(
             remaining = network.modules[index + 1 :]
             side = math.ceil(size / network.strides[index]) if network.strides else size
             one = build(
-                name, channels=channels, classes=classes, hidden=hidden, norm=network.norm, remaining=remaining,
-                released=released, init=network.init, sides=(side, side),
-            )  # fmt: skip
+                name,
+                channels=channels,
+                classes=classes,
+                hidden=hidden,
+                norm=network.norm,
+                remaining=remaining,
+                released=released,
+                init=network.init,
+                sides=(side, side),
+            )
         auxiliaries.append(one)
     with fresh_weights(seed, "classifier"):
         auxiliaries.append(classifier(network.channels[-1], classes, network.norm))

@@ -32,9 +32,15 @@ class Blocks:
 
 
 def build(
-    name: str, *, channels: int = 3, width: float = 1.0, norm: str = "batch", init: str = "default",
-    seed: int | None = None, stem: str = "small",
-) -> Blocks:  # fmt: skip
+    name: str,
+    *,
+    channels: int = 3,
+    width: float = 1.0,
+    norm: str = "batch",
+    init: str = "default",
+    seed: int | None = None,
+    stem: str = "small",
+) -> Blocks:
     """Build the blocks of a ResNet-18. Its convolutions have no bias.
 
     With the classifier of `auxiliary.build_all`, 10 classes, 3 image channels and the small stem, the net has

@@ -22,7 +22,8 @@ def accuracy_and_loss(
     without data augmentation. Model and split must be on the same device.
     """
     chosen = torch.arange(len(split)) if indices is None else torch.as_tensor(indices)
-    right, loss = 0, 0.0  # summed as tensors, to synchronise with a GPU only once
+    right = 0  # summed as tensors, to synchronise with a GPU only once
+    loss = 0.0
     modes = {module: module.training for module in model.modules()}  # some may already be in evaluation mode
     model.eval()
     try:

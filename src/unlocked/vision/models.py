@@ -129,7 +129,8 @@ def _resnet(
     """
     from torchvision.models import resnet
 
-    block, small = getattr(resnet, block_name), size <= SMALL_IMAGE
+    block = getattr(resnet, block_name)
+    small = size <= SMALL_IMAGE
     kernel, stride = (3, 1) if small else (7, 2)
     inputs = scaled(RESNET_PLANES[0], width)
     net: OrderedDict[str, nn.Module] = OrderedDict()

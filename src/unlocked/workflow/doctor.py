@@ -39,7 +39,8 @@ from unlocked.vision import data, models
 
 CLUSTER = "snakemake-executor-plugin-slurm"
 PACKAGES = ("torch", "torchvision", "snakemake", "wandb", CLUSTER)
-SHARED, SHARED_GB = Path("/dev/shm"), 1  # recommended size: enough for the images of CIFAR-10
+SHARED = Path("/dev/shm")
+SHARED_GB = 1  # recommended size: enough for the images of CIFAR-10
 FREE_GB = 10  # recommended free disk space: the environment alone takes 6 GB
 RECORD_MB = 0.1  # size of a finished run's record, including its offline W&B run
 # Gradients that are timed, as (network, data set, pixels, batch size). In the first, overhead dominates; in the second,

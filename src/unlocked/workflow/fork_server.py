@@ -45,7 +45,8 @@ def listen(plan: Plan) -> None:
         return
     folder = tempfile.TemporaryDirectory(prefix=name)  # accessible only to this user
     atexit.register(folder.cleanup)
-    listener, path = socket.socket(socket.AF_UNIX), f"{folder.name}/jobs"
+    listener = socket.socket(socket.AF_UNIX)
+    path = f"{folder.name}/jobs"
     with suppress(OSError):  # path too long or no sockets in this file system: every job works alone
         listener.bind(path)
         listener.listen(1000)
@@ -66,7 +67,8 @@ def start(listener: socket.socket, plan: Plan) -> None:
     """
     with listener:  # closed here, so that waiting jobs notice if the process dies
         select.select([listener], [], [])
-        content, number = pickle_plan(plan), listener.fileno()
+        content = pickle_plan(plan)
+        number = listener.fileno()
         own = os.environ | {"OMP_NUM_THREADS": "1", ADDRESS: ""}  # a process with threads cannot fork safely
         line = [sys.executable, "-m", "unlocked", "item", "all", "--serve", str(number)]
         # A new session, so that an interrupt at the terminal reaches each fork only once, through its job.
@@ -99,7 +101,8 @@ def serve(number: int, act: Command) -> int:
         return 0
     allocator.keep_freed_memory()  # for the forks, which inherit it
     importlib.import_module("unlocked.training.runner")  # imports torch while Snakemake is still planning
-    (learned, teach), forks = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM), set[int]()
+    (learned, teach) = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
+    forks = set[int]()
     with socket.socket(fileno=number) as listener:
         while sys.stdin not in (ready := select.select([listener, learned, sys.stdin], [], [], 1.0)[0]):
             if learned in ready:
@@ -122,7 +125,8 @@ def fork(listener: socket.socket, act: Command, teach: socket.socket) -> set[int
     """
     line, _ = listener.accept()
     text, outputs, *_ = socket.recv_fds(line, MESSAGE, 2)
-    words, forks = text.decode().split("\0"), set[int]()
+    words = text.decode().split("\0")
+    forks = set[int]()
     if text and fingerprint.is_edited():  # the job works alone, with the new code
         line.sendall(RUN_ALONE)
     elif text:
@@ -160,7 +164,8 @@ def run_job(line: socket.socket, outputs: Sequence[int], act: Callable[[], int],
         line.recv(1)  # no data arrives: this returns when the job is stopped or dead
         os.kill(os.getpid(), signal.SIGTERM)
 
-    code, known = 1, {*sys.modules}
+    code = 1
+    known = {*sys.modules}
     try:
         for own, given in zip((1, 2), outputs, strict=True):
             os.dup2(given, own)

@@ -55,7 +55,8 @@ class Speed:
     @property
     def value(self) -> float:
         """The present speed. The plan counts as much as an observation over a tenth of the least time."""
-        now, weight = self.times[-1], self.memory / 10
+        now = self.times[-1]
+        weight = self.memory / 10
         first = max(0, bisect.bisect(self.times, now - max(self.memory, now / 3)) - 1)
         done = max(0.0, self.works[-1] - self.works[first])
         return (done + weight * self.planned) / (now - self.times[first] + weight)
@@ -99,7 +100,8 @@ class Progress:
             ):  # the scheduler changed a set meanwhile: look again later
                 if self._ended.is_set():
                     return
-                running, seconds = self._look(), time.time() - self.started
+                running = self._look()
+                seconds = time.time() - self.started
                 if is_live:
                     STATUS.show(self.bar(running, STATUS.width))
                 elif seconds - last_line >= max(EVERY, seconds / 10):
@@ -195,7 +197,8 @@ class Progress:
 
     def finished(self) -> Iterator[tuple[str, float]]:
         """Yield the runs that have finished since the last look, with the seconds since the start."""
-        is_finished, seconds = self.call.workflow.dag.finished, time.time() - self.started
+        is_finished = self.call.workflow.dag.finished
+        seconds = time.time() - self.started
         return ((name, seconds) for name, job in self._trainings.items() if name not in self.took and is_finished(job))
 
     def running(self) -> Iterator[tuple[str, float]]:
@@ -226,7 +229,8 @@ class Progress:
 
 def _count_at_once(call: Call) -> int:
     """Return how many trainings run at the same time: as many as there are cores for, or GPUs on this machine."""
-    workflow, runtime = call.workflow, call.plan.runtime
+    workflow = call.workflow
+    runtime = call.plan.runtime
     if not workflow.local_exec:
         return max(1, int(workflow.nodes or workflow.cores))
     limits = [int(workflow.cores) // int(runtime.get("threads", 1))]
@@ -244,7 +248,8 @@ def _single_jobs(jobs: Iterable[Any]) -> list[Any]:
 def what_to_open(call: Call, figures: Path) -> str:
     """Return the last line of a successful call, which says where the results are."""
     targets = list(call.workflow.dag_settings.targets)
-    scale, items = call.plan.scale.name, call.plan.items
+    scale = call.plan.scale.name
+    items = call.plan.items
     if "report" in targets:
         return f"open {call.results / scale / 'report.html'}"
     if 0 < len(targets) <= OPENED and all(target in items for target in targets):

@@ -87,7 +87,8 @@ class Setup:
             own = build(WorkflowSettings, given)
             for paper in PAPERS:
                 published.read_user_values(paper)
-            results, figures = Path(own.results), Path(own.figures)
+            results = Path(own.results)
+            figures = Path(own.figures)
             for folder in (results, figures):
                 refuse_impossible(folder)
             return cls(Plan(own.scale, own.set, runtime), results, figures, own.wandb_upload, own.log)
@@ -268,7 +269,8 @@ def code_parameter(item: Item) -> Callable[[Any], str]:
 
 def outputs(setup: Setup, item: Item, report: Callable[..., Any]) -> dict[str, Any]:
     """Return the files of an item by suffix. The one for Snakemake's report is wrapped in its function `report`."""
-    files, kind = files_of(setup, item), item.config.kind
+    files = files_of(setup, item)
+    kind = item.config.kind
     if setup.plan.only_shipped:  # items are drawn from their own old files, which Snakemake must not delete first
         from snakemake.ioflags import update
 

@@ -42,17 +42,18 @@ class Call:
     """
 
     def __init__(self, plan: Plan, results: Path, options: str, workflow: Any) -> None:
-        self.plan, self.results, self.options, self.workflow = plan, results, options, workflow
+        self.plan = plan
+        self.results = results
+        self.options = options
+        self.workflow = workflow
         self.rules = {
             *map(workflow.modifier.modify_rulename, RULES)
         }  # a workflow that imports this one can rename them
         on_cpu = plan.runtime.get("device", "cpu") == "cpu"
         self.forks = on_cpu and plan.runtime.get("threads", 1) == 1  # whether jobs are forks of the preloaded process
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), plan.runs[name]))
-        self.listen, self.start_early = (
-            functools.cache(lambda: fork_server.listen(plan)),
-            functools.cache(self._start_early),
-        )
+        self.listen = functools.cache(lambda: fork_server.listen(plan))
+        self.start_early = functools.cache(self._start_early)
         self.forced = functools.cache(self._forced)
         if not workflow.is_main_process:  # in a cluster job, whose runs share one preloaded process
             self.listen()

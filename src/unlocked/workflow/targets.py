@@ -27,7 +27,8 @@ INNER = {"data", "train", "train_processes", "runs"}  # rules that only serve ot
 ALSO_COMMANDS = {"runs", "claims", "pilot", "report"}  # targets that are also commands of `unlocked`
 EXECUTOR = re.compile(r"(?m)(^executor:\s*|(^|\s)(--executor|-e)[= ])(?!local)\w")  # any executor but `local`
 PROFILE = re.compile(r"--(?:workflow-)?profile[= ](\S+)")
-CORES, CONFIG = ("--cores", "-c", "--jobs", "-j"), ("--config", "-C")  # options of Snakemake
+CORES = ("--cores", "-c", "--jobs", "-j")  # options of Snakemake
+CONFIG = ("--config", "-C")
 
 
 def list_targets(root: Path) -> list[str]:
@@ -50,7 +51,8 @@ def find_targets(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]
     These are the arguments at its start that look like names, and later ones that begin with one of the `prefixes` (the
     groups of figures and tables) and do not follow an option.
     """
-    first, begin = True, tuple(f"{prefix}_" for prefix in prefixes)
+    first = True
+    begin = tuple(f"{prefix}_" for prefix in prefixes)
     words = [word for word in words if word not in FLAGS]
     for before, word in zip(["", *words], words, strict=False):
         named = re.fullmatch(r"\w+", word) is not None
@@ -87,7 +89,9 @@ def snakemake_arguments(words: Sequence[str]) -> list[str]:
     All cores are used unless the user gives a number. Settings are moved to the end, because Snakemake would treat a
     target after `--config` as a setting.
     """
-    rest, settings, behind = [], [], False
+    rest = []
+    settings = []
+    behind = False
     for word in words:
         behind = word in CONFIG or (behind and not word.startswith("-"))
         if behind and "=" in word:
@@ -104,7 +108,8 @@ def is_command(words: Sequence[str], commands: Mapping[str, str]) -> bool:
     `commands` maps the commands to their options. For a name that is both a command and a target, the target is built
     unless one of the command's options is given, as in `report --scale reduced`.
     """
-    name, given = "".join(words[:1]), {word.partition("=")[0] for word in words if word.startswith("--")}
+    name = "".join(words[:1])
+    given = {word.partition("=")[0] for word in words if word.startswith("--")}
     options = {*commands.get(name, "").split()} - {"--dry-run"}  # also an option of Snakemake
     return name in commands and (name not in ALSO_COMMANDS or bool(given & options))
 

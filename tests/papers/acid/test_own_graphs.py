@@ -62,9 +62,14 @@ def test_methods_side_by_side_are_those_on_the_ring_unless_they_name_a_graph() -
         for label, case in comparisons.compared(frames).items()
     }
     assert rows == {
-        "AR-SGD": [0.0], "async. baseline, complete graph": [0.1], "async. baseline": [0.2], "A²CiD²": [0.5],
-        "A²CiD², complete": [0.4], "async. baseline, wheel": [0.3], "A²CiD², wheel": [0.6],
-    }  # fmt: skip
+        "AR-SGD": [0.0],
+        "async. baseline, complete graph": [0.1],
+        "async. baseline": [0.2],
+        "A²CiD²": [0.5],
+        "A²CiD², complete": [0.4],
+        "async. baseline, wheel": [0.3],
+        "A²CiD², wheel": [0.6],
+    }
     looks = [comparisons.look_of(label) for label in rows]
     assert len({(str(look["color"]), str(look.get("linestyle", "-"))) for look in looks}) == len(rows)
 

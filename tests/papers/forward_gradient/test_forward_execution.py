@@ -14,7 +14,8 @@ from papers.forward_gradient.runs import advance, fresh, parameters
 # Relative errors of all gradients concatenated. On this net backpropagation in bfloat16, which has 8 bits of precision,
 # has itself an error of 0.09. After two steps on batches of 16, where BatchNorm amplifies errors, the changes of the
 # parameters have an error of 0.24.
-BFLOAT16, BFLOAT16_STEPS = 0.2, 0.4
+BFLOAT16 = 0.2
+BFLOAT16_STEPS = 0.4
 LAYOUT = 1e-4  # the same sums in another order
 DEVICES = ["cpu", pytest.param("cuda", marks=pytest.mark.skipif(not torch.cuda.is_available(), reason="no GPU"))]
 COMPILER = pytest.mark.skipif(shutil.which("g++") is None, reason="no C++ compiler")

@@ -42,7 +42,8 @@ def test_each_cell_trains_its_part_and_no_other(target: str, guess: str, space: 
     known = vars(tiny(target=target, guess=guess))
     more = {key: value for key, value in (("space", space), ("auxiliary", "cnn")) if key in known}
     one = fresh(target=target, guess=guess, **more)
-    before, after = parameters(one), parameters(advance(one, 3))
+    before = parameters(one)
+    after = parameters(advance(one, 3))
     moved = {name for name in before if not torch.equal(before[name], after[name])}
     still = set(before) - moved
     assert not {name for name in still if name.startswith(("blocks.", LAST))}
@@ -108,7 +109,9 @@ def test_backpropagation_is_a_plain_torch_loop() -> None:
 
 def test_methods_see_the_same_batches_and_start() -> None:
     """All methods with the same seed share the order of the data and the initial blocks; another seed changes both."""
-    one, two, other = fresh(guess="random"), fresh(guess="local"), fresh(guess="local", seed=1)
+    one = fresh(guess="random")
+    two = fresh(guess="local")
+    other = fresh(guess="local", seed=1)
     for number in (0, 7):
         assert torch.equal(one.batch(number)[0], two.batch(number)[0])
         assert not torch.equal(one.batch(number)[0], other.batch(number)[0])
@@ -194,7 +197,8 @@ def test_the_best_accuracy_is_that_of_all_evaluations() -> None:
 
 def test_accuracy_weighs_samples_alike(monkeypatch: pytest.MonkeyPatch) -> None:
     """The result does not depend on the batches of the evaluation, even if the last one is smaller."""
-    run, data = tiny(), digits()
+    run = tiny()
+    data = digits()
     scores = network.tested(network.build(run, data), run, data)
     whole = network.accuracy_and_loss(scores, data.test)
     monkeypatch.setattr(network, "EVALUATION_BATCH", 7)
@@ -277,15 +281,21 @@ PAPER_CELLS = [
 def test_cells_of_the_papers_settings_train(tmp_path: Path, cell: dict[str, Any]) -> None:
     """The settings of the paper's scale train for two steps at full width and leave a record, on random images."""
     small = {
-        "data.train_limit": 8, "data.test_limit": 2, "optim.batch_size": 4, "optim.epochs": 1, "evaluation.points": 1,
-        "measure.batches": 1, "measure.batch_size": 4,
-    }  # fmt: skip
+        "data.train_limit": 8,
+        "data.test_limit": 2,
+        "optim.batch_size": 4,
+        "optim.epochs": 1,
+        "evaluation.points": 1,
+        "measure.batches": 1,
+        "measure.batch_size": 4,
+    }
     run = config.RunFactory(PAPERS["forward_gradient"], config.load_scale("paper"), {"wandb": "disabled"}).run(
         small | cell
     )
     assert run.model.width == 1
     pixels = torch.randint(256, (10, 3, 32, 32), generator=torch.Generator().manual_seed(0)).byte()
-    labels, classes = torch.arange(10), run.data.shape["classes"]
+    labels = torch.arange(10)
+    classes = run.data.shape["classes"]
     train, test = (
         Split(pixels[part], labels[part], (0.5,) * 3, (0.29,) * 3, "crop_flip", 4) for part in (slice(8), slice(8, 10))
     )

@@ -94,10 +94,14 @@ class AsyncGossip:
         group = start.Group(process_group) if _guest is None else _guest
         if workers is not None and workers < group.size:
             raise SettingError("workers", workers, f"must be at least the {group.size} that start")
-        self.rank, self.timeout, self._every, self._log = group.rank, start.seconds_of(timeout), every, (log, log_every)
+        self.rank = group.rank
+        self.timeout = start.seconds_of(timeout)
+        self._every = every
+        self._log = (log, log_every)
         self._model = model = module_of(model, within)
         parameters = trained(model, optimizer)
-        self._within, self._part = within, start.part_of(parameters, process_group, within)
+        self._within = within
+        self._part = start.part_of(parameters, process_group, within)
         settings: dict[str, Any] = {"graph": start.plain(graph), "rate": rate, "momentum": momentum}
         settings |= {"strength": strength, "seed": seed}
         self._graph, constants = start.network(workers=workers or group.size, **settings)
@@ -311,7 +315,8 @@ class AsyncGossip:
         """Request a mean by the message `word`. Return its number of workers and values, or (1, None) on failure."""
         if (service := self._service) is None:
             return 1, None
-        seconds, begun = self.timeout if timeout is None else start.seconds_of(timeout), time.perf_counter()
+        seconds = self.timeout if timeout is None else start.seconds_of(timeout)
+        begun = time.perf_counter()
         verdict, mean = service.mean(word, seconds)
         self._waited += time.perf_counter() - begun
         if mean is None:
@@ -344,7 +349,9 @@ class AsyncGossip:
         """Return this worker's state, to be saved together with the states of its model and optimiser."""
         with contextlib.suppress(SettingError):  # saving is possible even if training is not
             self._steps.check()
-        own, outer, rest = self._averaging, self._vectors.outer, dict[str, Any]()
+        own = self._averaging
+        outer = self._vectors.outer
+        rest = dict[str, Any]()
         if outer is None:
             self._vectors.take()
         else:
@@ -359,13 +366,15 @@ class AsyncGossip:
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         """Load a state from `state_dict`, on each rank its own, before the first step. The model receives x."""
-        vectors, own = self._vectors, self._averaging
+        vectors = self._vectors
+        own = self._averaging
         self._steps.check()
         check(state, len(vectors.x))
         counts = {**state["counts"]}
         own.hold()  # no averagings until the first step
         with self._changed:
-            own.owed, self._counts = counts.pop("owed"), counts
+            own.owed = counts.pop("owed")
+            self._counts = counts
             own.asked.update(state["peers"]["asked"])
             own.answered.update(state["peers"]["answered"])
             own.skip(counts["steps"] // self._every)

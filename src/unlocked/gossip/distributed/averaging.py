@@ -55,10 +55,15 @@ from unlocked.gossip.schedule import communications_owed
 
 LOG = logging.getLogger("unlocked.gossip")
 BACKLOG = 2.0  # gradients whose averagings may be due before they are dropped, or the training has to wait
-ASK, DONE, BUSY, NO = b"a", b"d", b"b", b"n"
+ASK = b"a"
+DONE = b"d"
+BUSY = b"b"
+NO = b"n"
 ERAS = 2**16  # the number in an `ASK` is that of the pair plus ERAS times the sender's `Vectors.era`
 AGAIN_MILLISECONDS = 1  # delay before the retry after a `BUSY`
-SOONEST, LATEST, DIAL_SECONDS = 0.05, 2.0, 5.0  # seconds between two tries to reach a neighbour; limit of one try
+SOONEST = 0.05  # seconds between two tries to reach a neighbour, at first
+LATEST = 2.0  # the same, at most
+DIAL_SECONDS = 5.0  # limit of one try
 FADING = 0.9  # factor on a link's counts of made and dropped averagings, at each one that is made
 TELLING = 10  # dropped averagings from which a link's share is worth a warning
 
@@ -72,7 +77,8 @@ class Delivery:
 
     def count(self) -> None:
         """Count one that was made."""
-        self.made, self.dropped = FADING * self.made + 1, FADING * self.dropped
+        self.made = FADING * self.made + 1
+        self.dropped = FADING * self.dropped
 
     @property
     def share(self) -> float:
@@ -130,8 +136,12 @@ class Averaging:
             paced: whether all due averagings are made, and the caller waits while `must_wait`.
             bits: per entry of a vector between hosts (see `compression`), or None for exact vectors.
         """
-        self.vectors, self.rank, self.timeout, self.changed = vectors, rank, timeout, vectors.changed
-        self.frozen, self.down = True, ""  # whether paused; why gossip has ended, if so
+        self.vectors = vectors
+        self.rank = rank
+        self.timeout = timeout
+        self.changed = vectors.changed
+        self.frozen = True  # whether paused
+        self.down = ""  # why gossip has ended, if so
         self.turns = Turns()
         self.asked: Counter[int] = Counter()  # completed averagings that this worker started, by neighbour
         self.answered: Counter[int] = Counter()  # averagings that a neighbour started, by neighbour
@@ -143,12 +153,17 @@ class Averaging:
         self.threads: list[threading.Thread] = []
         self.listener: socket.socket | None = None
         self._weights = {peer: edge["weight"] for peer, edge in graph.adj[rank].items()}
-        self.key, (self._memory, *self._where) = key, Memory.made(vectors.x, len(self._weights) + 1)
+        self.key = key
+        (self._memory, *self._where) = Memory.made(vectors.x, len(self._weights) + 1)
         self._cuda = torch.cuda.Stream(vectors.x.device) if vectors.x.is_cuda else None
-        self._paced, self._bits, self._seed = paced, bits, seed
-        self._owed, self._most_owed = 0, int(BACKLOG * max(1.0, rate))  # `_owed`: not yet left to a stream
+        self._paced = paced
+        self._bits = bits
+        self._seed = seed
+        self._owed = 0  # averagings not yet left to a stream
+        self._most_owed = int(BACKLOG * max(1.0, rate))
         self._debts = communications_owed(rate / 2, seed, rank)
-        self._draws, self._partner = seeding.generator(seed, "partners", rank), -1
+        self._draws = seeding.generator(seed, "partners", rank)
+        self._partner = -1
         self._spoilt: dict[int, int] = {}  # by lost neighbour: the pair of vectors to which it may still write
         self._links: dict[int, Link] = {}
         self._ledgers: dict[int, Ledger] = {}
@@ -262,7 +277,8 @@ class Averaging:
         if channel.receive()[1] and memory is not None:
             return Link(peer, channel.sock, memory), None
         with self.vectors.locked():
-            old, nonce = self._ledgers.get(peer), secrets.token_hex(8)
+            old = self._ledgers.get(peer)
+            nonce = secrets.token_hex(8)
             base = wide(self.vectors.x.to("cpu", copy=True)) if self._bits and old is None else None
         checksum = None if base is None else zlib.crc32(base.data)
         channel.send("ledger", old and old.token, old and old.answers, nonce, checksum)
@@ -270,7 +286,8 @@ class Averaging:
         if old is None or old.token != token:
             order = seeding.integer(self._seed, "chunks", self.rank, peer)
             base = base if checksum == their_checksum else None
-            old, answers = Ledger(self.vectors, "".join(sorted([nonce, their_nonce])), self._bits, base, order), 0
+            old = Ledger(self.vectors, "".join(sorted([nonce, their_nonce])), self._bits, base, order)
+            answers = 0
         return Link(peer, channel.sock), (old, answers)
 
     def _begin(self, link: Link, greeted: tuple[Ledger, int] | None, pulse: float) -> None:
@@ -383,7 +400,8 @@ class Averaging:
             change()
             self._memory.close()
             self._memory, *self._where = Memory.made(self.vectors.x, len(self._weights) + 1)
-            self._ledgers, self._renewing = {}, False
+            self._ledgers = {}
+            self._renewing = False
 
     def close(self) -> None:
         """End the gossip after the averagings under way, and disconnect from all neighbours."""
@@ -404,7 +422,9 @@ class Averaging:
     def stop(self, reason: str) -> None:
         """End the gossip at once; `down` keeps the first reason."""
         with self.changed:
-            self.down, self._ended, self._waiting = self.down or reason, True, None
+            self.down = self.down or reason
+            self._ended = True
+            self._waiting = None
             self.freeze()
             self.changed.notify_all()
 
@@ -444,7 +464,8 @@ class Averaging:
             link = links[self._partner]
             if link.stream is not None:
                 link.stream.ask()
-                self._owed, self._partner = self._owed - 1, -1
+                self._owed = self._owed - 1
+                self._partner = -1
                 continue
             number = min({*range(len(self._weights) + 1)} - {*self._spoilt.values()})
             self._waiting = Asked(link, number, self._memory.pair(number), time.monotonic())
@@ -475,7 +496,8 @@ class Averaging:
 
     def _serve(self, link: Link) -> None:
         """Handle a neighbour's messages until its connection or the gossip ends."""
-        reason, poll = "", select.poll()
+        reason = ""
+        poll = select.poll()
         poll.register(link.sock, select.POLLIN)
         try:
             with self.beside():
@@ -503,7 +525,8 @@ class Averaging:
                 self.in_vain += link.stream.due > 0
                 self._owed += link.stream.due
             elif waiting := self._asked_of(link):
-                self._waiting, self._spoilt[link.peer] = None, waiting.number
+                self._waiting = None
+                self._spoilt[link.peer] = waiting.number
                 self.in_vain += 1
                 self.vectors.withdraw(waiting.pair[0])
             self._reach(link.peer, SOONEST)
@@ -517,10 +540,12 @@ class Averaging:
         woken = time.thread_time()
         if said:
             heard = read(link.sock, 5)
-            word, pair = heard[:1], int.from_bytes(heard[1:], "little")
+            word = heard[:1]
+            pair = int.from_bytes(heard[1:], "little")
             {ASK: self._was_asked, DONE: self._done, BUSY: self._busy, NO: self._no}[word](link, pair)
         if link.crossed is not None and self._asked_of(link) is None:
-            pair, link.crossed = link.crossed, None
+            pair = link.crossed
+            link.crossed = None
             self._was_asked(link, pair)
         with self.changed:
             self.overhead_cpu += woken - begun
@@ -565,7 +590,8 @@ class Averaging:
             self.vectors.average(*waiting.pair)
             self._count_own(link, time.monotonic() - waiting.begun)
             self._owed = max(0, self._owed - 1)
-            self._waiting, self._partner = None, -1
+            self._waiting = None
+            self._partner = -1
             self._next()
             self.changed.notify_all()
 

@@ -22,7 +22,8 @@ def untrained(model: nn.Module, frozen: Mapping[str, Tensor]) -> dict[str, Tenso
     """Return a model's `frozen` parameters and its current buffers, by name."""
     named = [("", name, p) for name, p in frozen.items()]
     named += [(place, *buffer) for place, part in model.named_modules() for buffer in [*part._buffers.items()]]
-    seen, found = set(), {}
+    seen = set()
+    found = {}
     for place, name, tensor in named:
         if tensor is not None and id(tensor) not in seen and not is_lazy(tensor):
             seen.add(id(tensor))
@@ -59,7 +60,8 @@ def form_of(tensor: Tensor) -> str:
 
 def describe(tensor: Tensor) -> Description:
     """Return a tensor's dtype and shape, a checksum of its values, and whether it can be sent."""
-    own, checksum = local(tensor), 0
+    own = local(tensor)
+    checksum = 0
     for part in _contents(own):
         checksum = zlib.crc32(raw(part).cpu().numpy().data, checksum)
     return form_of(tensor), checksum, is_dense(own)
@@ -101,7 +103,8 @@ def array_of(tensor: Tensor) -> np.ndarray:
 
 def value_of(array: np.ndarray, like: Tensor) -> Tensor:
     """Undo `array_of`: return the values of an array in the shape of the tensor `like`."""
-    own, flat = local(like), torch.from_numpy(array)
+    own = local(like)
+    flat = torch.from_numpy(array)
     if own.is_complex():
         return torch.view_as_complex(flat.view(*own.shape, 2))
     return (flat if own.is_floating_point() else flat.view(own.dtype)).view(own.shape)

@@ -72,9 +72,13 @@ class Client:
 
     def __init__(self, channel: Channel, averaging: Averaging, host: str, sample: Callable[[], Sample]) -> None:
         """`host` is this worker's address. `sample` is called in other threads, and may wait for `changed`."""
-        self.workers, self.lost = set[int](), dict[int, str]()  # ranks that ever took part; reasons by lost rank
+        self.workers = set[int]()  # ranks that ever took part
+        self.lost = dict[int, str]()  # reasons by lost rank
         self.verdict: Verdict | None = None  # on the last request for a mean, once received
-        self._channel, self._averaging, self._host, self._sample = channel, averaging, host, sample
+        self._channel = channel
+        self._averaging = averaging
+        self._host = host
+        self._sample = sample
         self._asked = 0  # number of the last request for a mean
         self._reductions: dict[int, tuple[Reduction, threading.Thread]] = {}  # unfinished ones, by attempt
         self._results: dict[int, Result] = {}  # by attempt, until it is over
@@ -84,11 +88,10 @@ class Client:
         self._reported = -math.inf  # time of the last report
         self._heard = time.monotonic()  # time of the service's last message
         self._unanswered = False  # whether the reply to the last report is still to come
-        self._address, self._port = (
-            channel.sock.getpeername(),
-            0,
-        )  # the service's; the port for this worker's neighbours
-        self._connected, self._closing = True, threading.Event()
+        self._address = channel.sock.getpeername()  # the service's
+        self._port = 0  # for this worker's neighbours
+        self._connected = True
+        self._closing = threading.Event()
         limit_silence(channel.sock)
         self._listener = start_thread(self._listen)
         CLIENTS.add(self)
@@ -114,7 +117,9 @@ class Client:
         with own.changed:
             if not own.changed.wait_for(lambda: self._connected or own.down, seconds):
                 return Verdict("the gossip service is out of reach"), None
-            self.verdict, self._asked, self._heard = None, self._asked + 1, time.monotonic()
+            self.verdict = None
+            self._asked = self._asked + 1
+            self._heard = time.monotonic()
         self.say(word, self._asked, seconds, own.timeout)
         try:
             while time.monotonic() < self._heard + 2 * own.timeout:
@@ -124,8 +129,10 @@ class Client:
                 self.say("ping")
         finally:
             with own.changed:
-                verdict, result = self.verdict, self._result
-                self._result, self._asked = None, self._asked + 1  # a later verdict is ignored
+                verdict = self.verdict
+                result = self._result
+                self._result = None
+                self._asked = self._asked + 1  # a later verdict is ignored
             if result is None:
                 self.say("withdraw")
         return verdict or Verdict(own.down or "the gossip service does not answer"), result
@@ -140,7 +147,8 @@ class Client:
             LOG.warning("rank %d has a mean without workers %s", self._averaging.rank, why)
         if apart := {*verdict.apart} - self._apart:
             warn_apart(self._averaging.rank, apart)
-        self._missing, self._apart = missing, self._apart | apart
+        self._missing = missing
+        self._apart = self._apart | apart
 
     def report(self, gradients: int, seconds: float) -> None:
         """Report the number of gradients so far and the seconds that they took.
@@ -150,7 +158,8 @@ class Client:
         """
         now = time.monotonic()
         if now - self._reported > SECONDS_BETWEEN_REPORTS and not self._unanswered:
-            self._reported, self._unanswered = now, True
+            self._reported = now
+            self._unanswered = True
             self.say("timed", gradients, seconds, self._averaging.share)
 
     def leave(self) -> None:
@@ -200,7 +209,9 @@ class Client:
 
     def _connect_again(self) -> str:
         """Try to reach the service until it answers. Return why gossip cannot go on, or "" on success."""
-        own, pause, refusals = self._averaging, 0.0, 0
+        own = self._averaging
+        pause = 0.0
+        refusals = 0
         while refusals < REFUSALS and not self._closing.wait(pause):
             pause = min(max(0.1, 2 * pause), LATEST)
             try:
@@ -222,7 +233,9 @@ class Client:
             if self._closing.is_set():
                 channel.close()
                 return "closed"
-            self._channel, self._connected, self._unanswered = channel, True, False
+            self._channel = channel
+            self._connected = True
+            self._unanswered = False
             self.verdict = self.verdict or Verdict("its connection to the gossip service was broken")
             for rank, host, port in places:
                 self._track("joined", rank)

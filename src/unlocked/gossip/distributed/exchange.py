@@ -28,8 +28,11 @@ class Memory:
     """
 
     def __init__(self, like: Tensor, buffer: mmap.mmap) -> None:
-        self.dtype, self.length, self.buffer = like.dtype, like.numel(), buffer
-        self.stride, self.handle = stride_of(like), -1
+        self.dtype = like.dtype
+        self.length = like.numel()
+        self.buffer = buffer
+        self.stride = stride_of(like)
+        self.handle = -1
 
     def close(self) -> None:
         """Prevent other processes from mapping the memory from now on."""

@@ -19,7 +19,8 @@ from unlocked.gossip import compression
 from unlocked.gossip.distributed.vectors import Vectors
 
 CHUNKS = 32  # of a vector, unless they would be smaller or larger than the following
-FEWEST, MOST = 2**12, 2**18  # entries of a chunk; compressed, it also has FEWEST bytes
+FEWEST = 2**12  # entries of a chunk; compressed, it also has so many bytes
+MOST = 2**18  # entries of a chunk
 
 
 def spans_of(x: Tensor, bits: int | None) -> list[slice]:
@@ -58,7 +59,9 @@ class Ledger:
             base: with compression, a vector that both ends have, if any. Otherwise each chunk is sent exactly once.
             seed: for the order of the chunks. Links have different orders, so that none trails a slower one.
         """
-        self.vectors, self.token, self.bits = vectors, token, bits
+        self.vectors = vectors
+        self.token = token
+        self.bits = bits
         self.spans = spans_of(vectors.x, bits)
         self.order = random.Random(seed).sample(range(len(self.spans)), len(self.spans))
         self.todo: deque[int] = deque()  # offering end: chunks of the current averaging that are still to be offered

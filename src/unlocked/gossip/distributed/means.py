@@ -79,7 +79,8 @@ class Mean:
 
     def __init__(self, say: Callable[..., None], sharing: bool) -> None:
         """`say(rank, *message)` sends a message. `sharing`: whether it is for `average_` and not for one worker."""
-        self.sharing, self.finished = sharing, False
+        self.sharing = sharing
+        self.finished = False
         self.attempt = -1  # until the workers are called
         self._say = say
         self._askers: dict[int, int] = {}  # number of the request, by rank
@@ -91,7 +92,9 @@ class Mean:
         self._apart: list[str] = []
         self._broken = ""  # why the attempt has failed
         self._failures: list[set[int]] = []  # members of the failed attempts
-        self._deadline, self._seconds, self._timeout = math.inf, 0.0, 0.0
+        self._deadline = math.inf
+        self._seconds = 0.0
+        self._timeout = 0.0
 
     def add(self, rank: int, request: int, seconds: float, timeout: float, now: float) -> None:
         """Add a worker that wants the result. It waits `seconds` for the others, and `timeout` for any progress."""
@@ -142,8 +145,13 @@ class Mean:
 
     def _call(self, members: set[int], now: float) -> None:
         self._end_attempt()
-        self.attempt, self._members, self._deadline = next(ATTEMPTS), members, now + self._seconds
-        self._shown, self._chain, self._done, self._broken = {}, [], {}, ""
+        self.attempt = next(ATTEMPTS)
+        self._members = members
+        self._deadline = now + self._seconds
+        self._shown = {}
+        self._chain = []
+        self._done = {}
+        self._broken = ""
         for rank in members:
             self._say(rank, "show", self.attempt)
 

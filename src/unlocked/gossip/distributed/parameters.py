@@ -111,12 +111,14 @@ class Watch:
     """Detects changes of the set of trained parameters in a model or its optimiser. A check takes microseconds."""
 
     def __init__(self, model: nn.Module, optimizer: torch.optim.Optimizer, known: list[Tensor]) -> None:
-        self._model, self._optimizer = model, optimizer
+        self._model = model
+        self._optimizer = optimizer
         self.accept(known)
 
     def accept(self, known: list[Tensor]) -> None:
         """Record the current state, in which these parameters are averaged."""
-        self._known, self._kinds = known, [(p.dtype, p.device) for p in known]
+        self._known = known
+        self._kinds = [(p.dtype, p.device) for p in known]
         self._parts = [part for m in self._model.modules() for part in (m._parameters, m._modules)]
         self._all = [*self._model.parameters(), *optimised(self._optimizer)]
         self._seen = self._state()
@@ -156,7 +158,8 @@ class ModelVectors(Vectors):
         self._shown = 0  # `moves` when the model last received x
         # `_usual`: whether the last update of x included a manual change; `_by_hand`: whether the next one will
         self._usual = self._by_hand = False
-        self._eras, self._begun = 0, -math.inf  # number of the latest era, and when it began
+        self._eras = 0  # number of the latest era
+        self._begun = -math.inf  # when it began
         self.outer: torch.optim.Optimizer | None = None
 
     def _lay_out(self, parameters: list[Tensor]) -> Tensor:
@@ -175,7 +178,8 @@ class ModelVectors(Vectors):
     def _bind(self) -> None:
         """Start to follow the model, which has the values in `read`."""
         self.m = self.read  # saves memory: the optimiser has its own momentum buffer
-        self._own, self._given = self.pieces(self.x), self.pieces(self.read)
+        self._own = self.pieces(self.x)
+        self._given = self.pieces(self.read)
         self._starts = [0, *accumulate(own.numel() for own in self._own)]  # of the parameters in a vector
         self._written = False  # whether the last `step` has already done the work of `show`
         self._mark = self._marks()
@@ -235,7 +239,8 @@ class ModelVectors(Vectors):
     def go_on(self, by_hand: bool) -> None:
         """Continue after an optimiser step that is not yet added to x. `by_hand` is as in `step`."""
         self._by_hand |= by_hand
-        self._mark, self._norms = self._marks(), torch._foreach_norm(self._values())
+        self._mark = self._marks()
+        self._norms = torch._foreach_norm(self._values())
 
     def step(self, by_hand: bool = False) -> None:
         """Add the model's change to x and x_tilde, then copy the new x to `read`. `show` has to follow.
@@ -244,7 +249,8 @@ class ModelVectors(Vectors):
         """
         with self.locked():
             self._follow(by_hand or self._by_hand)
-            self._shown, self._by_hand = self.moves, False
+            self._shown = self.moves
+            self._by_hand = False
 
     def take(self) -> None:
         """Add the model's change to x and x_tilde between two steps, without changing the model."""
@@ -303,7 +309,8 @@ class ModelVectors(Vectors):
 
     def _exchange(self, flats: list[Tensor], x: Tensor, x_tilde: Tensor, read: Tensor) -> None:
         """Add the model's change to a part of the vectors and copy the new x to the model, while they are cached."""
-        start, stop = x.storage_offset(), x.storage_offset() + len(x)
+        start = x.storage_offset()
+        stop = x.storage_offset() + len(x)
         numbers = range(bisect_right(self._starts, start) - 1, bisect_right(self._starts, stop - 1))
         if values := [flats[k][max(0, start - self._starts[k]) : stop - self._starts[k]] for k in numbers]:
             given = read.split([len(own) for own in values])
@@ -328,7 +335,8 @@ class ModelVectors(Vectors):
         (e.g. clipped weights). If x is not finite, all vectors are reset to the model's values.
         """
         if not self._usual and not self.ahead().norm() <= ANEW * self.read.norm():
-            self._eras, self._begun = self.era + 1, time.monotonic()
+            self._eras = self.era + 1
+            self._begun = time.monotonic()
             self.replaced += 1
         if not math.isfinite(self.x.norm() + self.x_tilde.norm()):
             self.replaced += 1
@@ -348,7 +356,9 @@ class ModelVectors(Vectors):
             copy_all(values, self._given, self._alike)
             for k in self._narrow:
                 self._given[k].copy_(values[k])
-        self._mark, self._norms, self._written = self._marks(), None, False
+        self._mark = self._marks()
+        self._norms = None
+        self._written = False
 
     def _pull(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:
         """Average a part, unless it is not finite: then both workers skip it, so that nan does not spread."""

@@ -21,8 +21,11 @@ import numpy as np
 from unlocked.gossip.distributed.means import Plan
 from unlocked.gossip.distributed.wire import GONE, handshake, hang_up, read, recv_exact, send, start_thread
 
-COUNT, SPREAD = struct.Struct("<I"), struct.Struct("<d")  # before a chunk: workers in its mean; after all chunks
-CHUNKS, SMALLEST, LARGEST = 256, 2**11, 2**17  # chunks of a vector, unless they would have fewer or more entries
+COUNT = struct.Struct("<I")  # before a chunk: workers in its mean
+SPREAD = struct.Struct("<d")  # after all chunks
+CHUNKS = 256  # of a vector, unless they would have fewer entries than SMALLEST or more than LARGEST
+SMALLEST = 2**11
+LARGEST = 2**17
 
 
 def merge_(mean: np.ndarray, count: int, own: np.ndarray) -> tuple[int, float]:
@@ -48,10 +51,13 @@ class Reduction:
     def __init__(self, host: str, key: bytes, timeout: float) -> None:
         """Listen at `host` for the worker before this one. `timeout`: seconds without progress until `run` fails."""
         self.plans: SimpleQueue[Plan | None] = SimpleQueue()  # gets None if the attempt is over
-        self._key, self._timeout = key, timeout
+        self._key = key
+        self._timeout = timeout
         self._listener = socket.create_server((host, 0))
         self.place = host, int(self._listener.getsockname()[1])
-        self._sockets, self._aborted, self._lock = [self._listener], False, threading.Lock()
+        self._sockets = [self._listener]
+        self._aborted = False
+        self._lock = threading.Lock()
 
     def abort(self) -> None:
         """End all connections, so that `run` fails unless it has finished."""
@@ -74,9 +80,11 @@ class Reduction:
         one of `GONE` if a connection fails.
         """
         if plan.position % 2:  # neighbours in the chain take opposite orders, so that all connect in two steps
-            before, after = self._accept(plan), self._connect(plan)
+            before = self._accept(plan)
+            after = self._connect(plan)
         else:
-            after, before = self._connect(plan), self._accept(plan)
+            after = self._connect(plan)
+            before = self._accept(plan)
         size = min(max(len(arrays[0]) // CHUNKS, SMALLEST), LARGEST)
         chunks = [array[start : start + size] for array in arrays for start in range(0, len(array), size)]
         returned: Future[None] = Future()
@@ -99,7 +107,9 @@ class Reduction:
         self, own: np.ndarray, counts: bool, before: socket.socket | None, after: socket.socket | None, back: bool
     ) -> float:
         """Receive a chunk of the running mean, add the own one, and send it on. Return the growth of the spread."""
-        mean, count, grown = own.copy(), 0, 0.0
+        mean = own.copy()
+        count = 0
+        grown = 0.0
         if before is not None:
             (count,) = COUNT.unpack(read(before, COUNT.size))
             recv_exact(before, mean.view(np.uint8).data)

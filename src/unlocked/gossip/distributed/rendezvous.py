@@ -25,7 +25,8 @@ from unlocked.gossip.distributed.wire import GONE, KEY, Channel, handshake, shar
 LOOPBACK = "lo0" if sys.platform == "darwin" else "lo"
 START_SECONDS = 300.0  # time limit for all processes to connect: imports from a network file system can be slow
 ADDRESS_OF_INTERFACE = 0xC0206921 if sys.platform == "darwin" else 0x8915  # SIOCGIFADDR
-ADDRESS, HEARD = "unlocked/coordinator", "unlocked/heard"  # keys: rank 0's address; number of ranks that read REFUSED
+ADDRESS = "unlocked/coordinator"  # key of rank 0's address
+HEARD = "unlocked/heard"  # key of the number of ranks that have read REFUSED
 REFUSED = "refused "  # stored instead of the address if rank 0 cannot start, followed by the reason
 
 
@@ -111,14 +112,16 @@ class Reception:
         expected = {*range(self.size)} if wanted is None else {*wanted}
         while self._spare:
             farewell(self._spare.pop(), "spared")
-        missing, deadline = self.size - 1, time.monotonic() + seconds
+        missing = self.size - 1
+        deadline = time.monotonic() + seconds
         while missing and (left := deadline - time.monotonic()) > 0:
             self._listener.settimeout(left)
             try:
                 channel, (rank,) = handshake(self._listener.accept()[0], self.key, server=True)
             except (*GONE, ValueError):
                 continue
-            missing, self.met = missing - 1, True
+            missing = missing - 1
+            self.met = True
             if rank in expected:
                 expected.remove(rank)
                 yield rank, channel
@@ -143,7 +146,8 @@ def find(key: bytes, rank: int, seconds: float = START_SECONDS) -> tuple[str, in
     Refused connections are retried for `seconds`: after torchrun has restarted all ranks, the store may still contain
     the address of the previous rank 0. Raises `MachineError` if rank 0 cannot be reached or has refused to start.
     """
-    store, deadline = rendezvous(), time.monotonic() + seconds
+    store = rendezvous()
+    deadline = time.monotonic() + seconds
     while True:
         with meeting():
             address = store.get(ADDRESS).decode()

@@ -56,7 +56,8 @@ class Service(Hub):
         self.answers = {name: getattr(self, f"_{name}") for name in WORDS}
         self.answers |= {word: partial(self._reply, word) for word in ("shown", "done", "broken")}
         self.failure = ""
-        self._key, self._times = key, dict[int, tuple[int, float]]()
+        self._key = key
+        self._times = dict[int, tuple[int, float]]()
         self._shares: dict[int, float] = {}
         self._means: list[Mean] = []  # unfinished ones
         self._posts: dict[int, SimpleQueue[tuple[Any, ...]]] = {}
@@ -107,7 +108,8 @@ class Service(Hub):
             super().say(rank, *message)
 
     def _timed(self, rank: int, gradients: int, seconds: float, share: float) -> None:
-        self._times[rank], self._shares[rank] = (gradients, seconds), share
+        self._times[rank] = (gradients, seconds)
+        self._shares[rank] = share
         gradients, seconds = map(sum, zip(*self._times.values(), strict=True))
         self.say(rank, "unit", seconds / gradients, min(self._shares.values()))
 

@@ -175,7 +175,9 @@ class Group:
     def __init__(self, group: dist.ProcessGroup | None) -> None:
         if not (dist.is_available() and dist.is_initialized()):
             raise SettingError("process_group", group, "call torch.distributed.init_process_group first")
-        self.rank, self.size, self._group = dist.get_rank(group), dist.get_world_size(group), group
+        self.rank = dist.get_rank(group)
+        self.size = dist.get_world_size(group)
+        self._group = group
         if self.rank < 0:
             raise SettingError("process_group", group, "must be a group that this rank belongs to")
 
@@ -186,7 +188,8 @@ class Group:
 
     def service(self, here: str) -> tuple[Channel, bytes]:
         """Start the service on rank 0. Return a channel to it and the shared key. `here` is this rank's address."""
-        key, port = b"", 0
+        key = b""
+        port = 0
         if self.rank == 0:
             key = secrets.token_bytes(32)
             port = server.start(self.size, here, shared_key(key))
@@ -219,16 +222,19 @@ class Guest:
         """Connect to the service. Retry for `seconds` as long as the previous worker with this rank is connected."""
         try:
             host, port, key = invitation.split()
-            self._key, address = bytes.fromhex(key), (host, int(port))
+            self._key = bytes.fromhex(key)
+            address = (host, int(port))
         except ValueError:
             raise SettingError("invitation", invitation[:9], "must be what AsyncGossip.invitation() returned") from None
-        self.rank, end = rank, time.monotonic() + seconds
+        self.rank = rank
+        end = time.monotonic() + seconds
         while (welcome := self._come(*address)) is None:
             if time.monotonic() > end:
                 raise SettingError("rank", rank, "must be a worker's that is not there")
             time.sleep(0.5)
         self.settings, places = welcome
-        self.size, self._length = self.settings["workers"], self.settings.pop("parameters")
+        self.size = self.settings["workers"]
+        self._length = self.settings.pop("parameters")
         self._layout = self.settings.pop("layout")
         self._places = {peer: (host, port) for peer, host, port in places}
         if not 0 <= rank < self.size:

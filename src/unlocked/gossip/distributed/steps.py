@@ -40,8 +40,11 @@ class Steps:
 
         `within`: the process group in which DistributedDataParallel may average gradients, or None.
         """
-        self._optimizer, self._vectors, self._after = optimizer, vectors, after
-        self.watch, self._grow = Watch(model, optimizer, vectors.parameters), grow
+        self._optimizer = optimizer
+        self._vectors = vectors
+        self._after = after
+        self.watch = Watch(model, optimizer, vectors.parameters)
+        self._grow = grow
         self._by_hand = self._inside = False
         self._made = 0  # steps that the optimiser's hooks have reported
         # set by a direct call of `optimizer.step()`: the smallest parameter, its gradient, and the gradient's version
@@ -53,7 +56,8 @@ class Steps:
                 if isinstance(older := getattr(hook, "__self__", None), Steps):
                     older.close()
             self._hooks = [hooked.register_step_pre_hook(self._begins), hooked.register_step_post_hook(self._ended)]
-        self._within, self._guarded = within, False
+        self._within = within
+        self._guarded = False
 
     def make(self, make: Callable[[], Any] | None) -> Any:
         """Make one step by calling `make`, or `optimizer.step` if it is None, and return the result.
@@ -66,7 +70,8 @@ class Steps:
             shown = make if isinstance(make, (int, float)) else type(make).__name__
             raise SettingError("make", shown, "must be a function that makes the optimiser's step")
         self.begin()
-        before, self._inside = self._made, True
+        before = self._made
+        self._inside = True
         try:
             result = (make or self._optimizer.step)()
         finally:
@@ -114,7 +119,8 @@ class Steps:
         Gradients that are all zero do not count as new ones. Neither do those that a gradient scaler has just left out
         because they are not finite.
         """
-        used, self._used = self._used, None
+        used = self._used
+        self._used = None
         if used is None:
             self._is_loops = self._is_loops and not all(map(is_finite, self._vectors.parameters))
             return self._is_loops

@@ -32,10 +32,15 @@ import numpy as np
 from unlocked.gossip.distributed.ledger import Ledger
 from unlocked.gossip.distributed.wire import GONE, hang_up, start_thread
 
-STATUS, OFFER, ANSWER, REFUSAL, APPLIED = b"s", b"o", b"a", b"r", b"p"
+STATUS = b"s"
+OFFER = b"o"
+ANSWER = b"a"
+REFUSAL = b"r"
+APPLIED = b"p"
 HEAD = struct.Struct("<cIqq?")
 AWAY = -1
-NARROWEST, QUEUED = 4, 4  # chunks under way: at least; how many of them should be waiting in the network's queues
+NARROWEST = 4  # chunks under way, at least
+QUEUED = 4  # how many of them should be waiting in the network's queues
 
 
 class Parcel(NamedTuple):
@@ -88,12 +93,17 @@ class Stream:
         """`pulse`: seconds of silence after which the status is sent again."""
         self.due = 0  # averagings that this worker has still to make on this link
         self.wake = threading.Event()  # tells the sending thread to look for work
-        self._owner, self._peer, self._sock, self._ledger, self._pulse = owner, peer, sock, ledger, pulse
+        self._owner = owner
+        self._peer = peer
+        self._sock = sock
+        self._ledger = ledger
+        self._pulse = pulse
         self._vectors = ledger.vectors
         self._told: tuple[int, int] | None = None  # the status that was sent last
         self._theirs = AWAY, 0
         self._made = [0, 0]  # averagings on this connection that this worker asked for, and that the other one did
-        self._since, self._distance = 0.0, 0.0  # when the next of `due` was asked for; squared distance so far
+        self._since = 0.0  # when the next of `due` was asked for
+        self._distance = 0.0  # squared, so far
         self._sending = self._ended = False
         self._poll = select.poll()
         self._poll.register(sock, select.POLLIN)
@@ -185,7 +195,8 @@ class Stream:
 
     def _read(self, size: int) -> np.ndarray:
         data = np.empty(size, np.uint8)
-        rest, seconds = data.data, self._owner.timeout
+        rest = data.data
+        seconds = self._owner.timeout
         while rest:
             if not self._poll.poll(1000 * seconds):
                 raise TimeoutError(f"nothing received within {seconds:g} s")
@@ -201,7 +212,8 @@ class Stream:
         self._owner.completed(self._peer, self._distance, now - self._since if own else None)
         self._distance = 0.0
         if own:
-            self.due, self._since = max(0, self.due - 1), now
+            self.due = max(0, self.due - 1)
+            self._since = now
 
     def _next(self) -> bytes:
         """Return the next message other than a status, or b"" if there is none."""
@@ -226,7 +238,8 @@ class Offering(Stream):
         self._claimed: list[int] = []  # chunks that wait for their turn
         self._offered: dict[int, Parcel] = {}
         self._confirmed = self._ledger.answers  # number of applied answers that the other end has been told
-        self._window, self._fastest = NARROWEST, float("inf")  # chunks under way at most; seconds of a round trip
+        self._window = NARROWEST  # chunks under way at most
+        self._fastest = float("inf")  # seconds of a round trip
 
     @property
     def busy(self) -> bool:
@@ -235,7 +248,9 @@ class Offering(Stream):
     def _next(self) -> bytes:
         ledger = self._ledger
         if self._own is not None and not (ledger.todo or self._claimed or self._offered):
-            own, self._own, self._confirmed = self._own, None, ledger.answers
+            own = self._own
+            self._own = None
+            self._confirmed = ledger.answers
             self._complete(own)
             return HEAD.pack(APPLIED, 0, ledger.answers, True, not own)
         if not self.is_open:
@@ -258,7 +273,8 @@ class Offering(Stream):
         return True
 
     def _offer(self) -> bytes:
-        ledger, turns = self._ledger, self._owner.turns
+        ledger = self._ledger
+        turns = self._owner.turns
         while ledger.todo and len(self._claimed) + len(self._offered) < self._window:
             self._claimed.append(ledger.todo.popleft())
             turns.claim(self._claimed[-1], self)
@@ -319,7 +335,8 @@ class Answering(Stream):
         return bool(self._ledger.unconfirmed)
 
     def _next(self) -> bytes:
-        turns, era = self._owner.turns, self._told and self._told[0]
+        turns = self._owner.turns
+        era = self._told and self._told[0]
         ready = (chunk for chunk, parcel in self._waiting.items() if parcel.era != era or turns.has(chunk, self))
         if (chunk := next(ready, None)) is None:
             return b""

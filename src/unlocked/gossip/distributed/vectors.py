@@ -28,7 +28,8 @@ def parts(*vectors: Tensor) -> Iterable[tuple[Tensor, ...]]:
 
     Several operations on a large vector then take about as long as one. On a GPU there is a single part.
     """
-    first, size = vectors[0], CACHED * torch.get_num_threads()
+    first = vectors[0]
+    size = CACHED * torch.get_num_threads()
     if first.device.type != "cpu" or first.numel() <= size:
         return [vectors]
     return zip(*(vector.split(size) for vector in vectors), strict=True)
@@ -54,7 +55,8 @@ class Vectors:
         `dynamics` is one of `momentum.DYNAMICS`. The lock of `changed` guards the vectors; a caller that passes its own
         condition can guard other data with the same lock.
         """
-        self.constants, self.dynamics = constants, dynamics
+        self.constants = constants
+        self.dynamics = dynamics
         self.x = start.clone()
         self.x_tilde = start.clone() if constants.momentum else self.x
         self.m = torch.zeros_like(start)
@@ -98,7 +100,9 @@ class Vectors:
         vectors = self.x, self.x_tilde, *others
         if fresh:
             return self._pass(0.0, then, *vectors)
-        now, total, done = time.perf_counter(), 0.0, 0
+        now = time.perf_counter()
+        total = 0.0
+        done = 0
         for start, (stop, last) in sorted(self._later.items()):
             if start > done:
                 total += self._pass(now - self.last, then, *(own[done:start] for own in vectors))
@@ -111,7 +115,8 @@ class Vectors:
 
     def _pass(self, seconds: float, then: Callable[..., float | None] | None, *vectors: Tensor) -> float:
         """Let time pass for matching ranges of x and x_tilde, the first two `vectors`. Call `then` as `_mix` does."""
-        elapsed, total = self.share * seconds / self.unit, 0.0
+        elapsed = self.share * seconds / self.unit
+        total = 0.0
         for x, x_tilde, *rest in parts(*vectors):
             if elapsed:
                 mix_(x, x_tilde, self.constants.eta, elapsed)
@@ -121,7 +126,8 @@ class Vectors:
 
     def _mix_chunk(self, span: slice, then: Callable[..., float | None], *others: Tensor) -> float:
         """Do as `_mix` for one chunk alone. The `others` have the chunk's length."""
-        now, (_, last) = time.perf_counter(), self._later.get(span.start, (0, self.last))
+        now = time.perf_counter()
+        (_, last) = self._later.get(span.start, (0, self.last))
         if self.constants.momentum:
             self._later[span.start] = span.stop, now
         return self._pass(now - last, then, self.x[span], self.x_tilde[span], *others)
@@ -209,9 +215,12 @@ class Vectors:
         with self.locked():
             if self._later:
                 self._mix()
-            x, m, age = self.x.clone(), self.m.clone(), self.age()
+            x = self.x.clone()
+            m = self.m.clone()
+            age = self.age()
             x_tilde = self.x_tilde.clone() if self.constants.momentum else x
-        x, m = x.cpu(), m.cpu()
+        x = x.cpu()
+        m = m.cpu()
         return x, x_tilde.cpu() if self.constants.momentum else x, m, age
 
     def restore(self, x: Tensor, x_tilde: Tensor, m: Tensor) -> None:
@@ -227,7 +236,8 @@ class Vectors:
     def begin(self, unit: float, age: float) -> None:
         """Start the clock with `unit` seconds per unit of time. The last event was `age` units ago."""
         with self.locked():
-            self.unit, self.last = unit, time.perf_counter() - age * unit
+            self.unit = unit
+            self.last = time.perf_counter() - age * unit
             self._later.clear()
 
     def pass_over(self, seconds: float) -> None:

@@ -34,7 +34,8 @@ KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}  # secon
 PROOF_SECONDS = 10.0  # time limit of the handshake
 NONCE = DIGEST = 32  # bytes
 SIZES = struct.Struct("<IQ")  # bytes of the JSON, bytes of all arrays
-TEXT_MOST, BYTES_MOST = 2**24, 2**38  # largest sizes that are accepted
+TEXT_MOST = 2**24  # largest sizes that are accepted
+BYTES_MOST = 2**38
 
 
 class Stranger(EOFError):
@@ -158,7 +159,8 @@ def key_file(path: Path) -> bytes:
             file.write(secrets.token_bytes(32))
         with contextlib.suppress(FileExistsError):
             os.link(new, path)  # atomic: processes that start together all read the file of the first one
-        about, secret = path.stat(), path.read_bytes()
+        about = path.stat()
+        secret = path.read_bytes()
     except OSError as error:
         raise SettingError(KEY, None, f"must hold a secret, as {path} cannot be used ({error.strerror})") from None
     finally:
@@ -172,7 +174,8 @@ class Channel:
     """One end of a connection. Any thread may call `send`, but only one thread `receive`."""
 
     def __init__(self, sock: socket.socket) -> None:
-        self.sock, self._sending = sock, threading.Lock()
+        self.sock = sock
+        self._sending = threading.Lock()
 
     def fileno(self) -> int:
         return self.sock.fileno()
@@ -205,7 +208,8 @@ class Channel:
         length, size = SIZES.unpack(read(self.sock, SIZES.size))
         if length > TEXT_MOST or size > BYTES_MOST:
             raise Stranger("a message is larger than any")
-        text, data = read(self.sock, length), np.empty(size, np.uint8).data
+        text = read(self.sock, length)
+        data = np.empty(size, np.uint8).data
         recv_exact(self.sock, data)
 
         def arrays(found: dict[str, Any]) -> Any:
@@ -213,11 +217,13 @@ class Channel:
             nonlocal data
             if found.keys() != {"array"}:
                 return found
-            kind, shape = np.dtype(found["array"][0]), tuple(found["array"][1])
+            kind = np.dtype(found["array"][0])
+            shape = tuple(found["array"][1])
             if kind.hasobject:
                 raise ValueError("an array of objects")
             size = kind.itemsize * int(np.prod(shape, dtype=np.int64))
-            taken, data = data[:size], data[size:]
+            taken = data[:size]
+            data = data[size:]
             return np.frombuffer(taken, kind).reshape(shape)
 
         try:

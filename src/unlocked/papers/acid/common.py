@@ -42,7 +42,8 @@ def initial_parameters(run: NetworkRun, data: Dataset, model: nn.Module) -> Tens
 
 def streams_of(run: NetworkRun, data: Dataset) -> Streams:
     """Return the data streams: each worker's part of the training set, and the order in which it draws batches."""
-    labels, kind = data.train.labels.cpu().numpy(), run.data.partition
+    labels = data.train.labels.cpu().numpy()
+    kind = run.data.partition
     parts = partition(kind, labels, run.workers, seed=run.seed, concentration=run.data.concentration)
     return Streams(parts, run.seed, run.optim.batch_size)
 
@@ -64,7 +65,8 @@ def sgd_of(run: NetworkRun, model: nn.Module, longest: int, computes: Tensor | N
         computes: The worker of each gradient, in order of time. Only given if the learning rate follows the gradients
             of all workers instead of each worker's own.
     """
-    rates, own = [learning_rate(run, k * run.workers) for k in range(longest)], None
+    rates = [learning_rate(run, k * run.workers) for k in range(longest)]
+    own = None
     if computes is not None:
         steps = [(computes == worker).nonzero().flatten().tolist() for worker in range(run.workers)]
         own = [[learning_rate(run, step) for step in mine] for mine in steps]
@@ -73,5 +75,6 @@ def sgd_of(run: NetworkRun, model: nn.Module, longest: int, computes: Tensor | N
 
 def evaluator_of(run: NetworkRun, model: nn.Module, data: Dataset) -> Evaluator:
     """Return the evaluator of the averaged model and of single workers. It overwrites the parameters of `model`."""
-    batches, images = run.evaluation.recalibration_batches, run.evaluation.train_limit
+    batches = run.evaluation.recalibration_batches
+    images = run.evaluation.train_limit
     return Evaluator(model, data, run.seed, run.optim.batch_size, run.batch_norm, batches, images)

@@ -50,7 +50,8 @@ class Measures:
     """Evaluates the workers of a run and their average. Overwrites the parameters of `model`."""
 
     def __init__(self, run: NetworkRun, model: nn.Module, data: Dataset) -> None:
-        self.run, self.gossips = run, isinstance(run, Gossip)
+        self.run = run
+        self.gossips = isinstance(run, Gossip)
         self.evaluator = common.evaluator_of(run, model, data)
         self.disagreement = disagreement_of(run, model, data) if self.gossips else None
 
@@ -68,7 +69,8 @@ class Measures:
             final: Whether this is the last evaluation of the run.
         """
         mean, distances = consensus(engine, time)
-        mean, evaluated = mean.to(self.run.runtime.device), self.run.evaluation.workers
+        mean = mean.to(self.run.runtime.device)
+        evaluated = self.run.evaluation.workers
         metrics = {**distances, **self.evaluator.averaged(mean, buffers), **own}
 
         def workers() -> Iterator[Tensor]:

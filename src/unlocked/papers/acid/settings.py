@@ -27,7 +27,7 @@ from unlocked.papers.run import (
     NetworkEvaluation,
     NetworkRuntime,
     Run,
-    number,  # fmt: skip
+    number,
 )
 from unlocked.settings import Settings, flatten, inside, plain, setting
 from unlocked.vision import networks
@@ -45,9 +45,11 @@ USUAL = {  # a run's name shows these settings if they differ from the value her
     "strength": 1.0,
     "optim.clip": None,
 }
-EVENT_SECONDS, EVENT_BYTES = 8e-6, 200  # cost of drawing and sorting an event, or of an edge of the graph
+EVENT_SECONDS = 8e-6  # cost of drawing and sorting an event, or of an edge of the graph
+EVENT_BYTES = 200
 EIGEN_SECONDS = 1e-9  # cost of the graph's constants, divided by the number of workers cubed
-WORKER_SECONDS, WORKER_BYTES = 2e-4, 20_000  # cost of a worker's random generators
+WORKER_SECONDS = 2e-4  # cost of a worker's random generators
+WORKER_BYTES = 20_000
 AVERAGED_NUMBER = 2e-9  # seconds per parameter and averaging
 LAYERS = {"mlp": 0.6, "conv": 4.0, "resnet18": 20.0, "resnet50": 50.0}  # factors on OVERHEAD: each layer adds its own
 MEASURES_OF_DISAGREEMENT = 6  # forward passes over the images per measurement
@@ -207,9 +209,11 @@ def bookkeeping(run: AcidRun, gradients: float) -> CostEstimate:
 
     `gradients` is the number of gradient events over all workers.
     """
-    workers, graph = run.workers, getattr(run, "graph", None)
+    workers = run.workers
+    graph = getattr(run, "graph", None)
     edges = workers**2 / 2 if graph == "complete" else workers * math.log2(workers + 1)
-    events, edges = gradients + run.averagings, edges * (graph is not None)
+    events = gradients + run.averagings
+    edges = edges * (graph is not None)
     matrix = workers**2 * isinstance(run, Momentum)
     seconds = EVENT_SECONDS * (events + edges) + EIGEN_SECONDS * workers * matrix + WORKER_SECONDS * workers
     memory = EVENT_BYTES * (events + edges) + 32 * matrix + WORKER_BYTES * workers
@@ -243,7 +247,8 @@ class NetworkRun(AcidRun):
     @property
     def evaluated_images(self) -> int:
         """Number of images that all evaluations of the run pass through a network."""
-        of, test = self.evaluation, self.data.test_images
+        of = self.evaluation
+        test = self.data.test_images
         points = min(of.points, self.total_gradients)
         average = test + min(of.train_limit, self.data.images) + of.recalibration_batches * self.optim.batch_size
         average += MEASURES_OF_DISAGREEMENT * min(of.disagreement, self.data.images)
@@ -251,7 +256,9 @@ class NetworkRun(AcidRun):
 
     def estimate(self) -> CostEstimate:
         net = networks.cost(self.model.name, None, **self.data.shape, width=self.model.width)
-        kind, gradients, gossip = self.runtime.kind, self.total_gradients, bookkeeping(self, self.total_gradients)
+        kind = self.runtime.kind
+        gradients = self.total_gradients
+        gossip = bookkeeping(self, self.total_gradients)
         overhead = OVERHEAD[kind] * (LAYERS.get(self.model.name, 1.0) if kind == "cpu" else 1.0)
         seconds = gradients * overhead + gossip.seconds + self.averagings * net.parameters * AVERAGED_NUMBER
         images = 3 * gradients * self.optim.batch_size + self.evaluated_images

@@ -21,15 +21,19 @@ class SharpnessTraining(GossipTraining):
 
     def __init__(self, run: SharpnessBaseline, data: Dataset) -> None:
         super().__init__(run, data)
-        self.network, limit = Disagreement(self.networks.model, ()), run.evaluation.sharpness
+        self.network = Disagreement(self.networks.model, ())
+        limit = run.evaluation.sharpness
         draws = seeding.generator(run.seed, "training images for sharpness")
         self.whole = data.train.batch(draws.permutation(len(data.train))[:limit])
         parts = self.streams.parts[: run.evaluation.sharpness_workers]
         self.own = [data.train.batch(draws.permutation(part)[:limit]) for part in parts]
 
     def measure(self, spans: int) -> Measurement:
-        measured, engine, time = super().measure(spans), self.engine, float(self.engine.last.max())
-        mean, device = consensus(engine, time)[0], self.run.runtime.device
+        measured = super().measure(spans)
+        engine = self.engine
+        time = float(self.engine.last.max())
+        mean = consensus(engine, time)[0]
+        device = self.run.runtime.device
         measured.metrics["sharpness"] = sharpness(self.network, mean.to(device), [self.whole])
         measured.metrics["worker_sharpness"] = [
             sharpness(self.network, engine.now(i, time)[0].to(device), [own]) for i, own in enumerate(self.own)

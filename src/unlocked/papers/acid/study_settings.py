@@ -11,7 +11,8 @@ from unlocked.papers.acid.settings import AcidRun, Baseline, Evaluation, Gossip,
 from unlocked.papers.run import MOST, PROCESS_MB, CostEstimate, Points
 from unlocked.settings import Settings, inside, setting
 
-STUDY_EVENT, STUDY_NUMBER = 3.0e-5, 2.0e-9  # seconds per event, and per coordinate of an event's vector
+STUDY_EVENT = 3.0e-5  # seconds per event
+STUDY_NUMBER = 2.0e-9  # seconds per coordinate of an event's vector
 VECTORS = 8  # per worker, in memory
 
 
@@ -84,7 +85,8 @@ class AveragingBaseline(Gossip, AcidRun):
 
     def estimate(self) -> CostEstimate:
         gossip = bookkeeping(self, self.quadratic.horizon * self.workers)
-        events, dimension = self.averagings + self.total_gradients, self.quadratic.dimension
+        events = self.averagings + self.total_gradients
+        dimension = self.quadratic.dimension
         numbers = dimension * (events + 4 * self.workers * self.evaluation.points)
         seconds = gossip.seconds + events * STUDY_EVENT + numbers * STUDY_NUMBER
         memory = gossip.memory_mb + round(8 * VECTORS * self.workers * dimension / 2**20)

@@ -29,13 +29,16 @@ class AllReduceTraining:
     """
 
     def __init__(self, run: AllReduce, data: Dataset) -> None:
-        self.run, self.data = run, data
-        model, self.steps = common.build_model(run, data), run.total_gradients // run.workers
+        self.run = run
+        self.data = data
+        model = common.build_model(run, data)
+        self.steps = run.total_gradients // run.workers
         self.streams = common.streams_of(run, data)
         self.sgd = common.sgd_of(run, model, self.steps)
         self.evaluator = common.evaluator_of(run, model, data)
         self.x = flat_parameters(model)
-        self.gradient, self.m = torch.zeros_like(self.x), torch.zeros_like(self.x)
+        self.gradient = torch.zeros_like(self.x)
+        self.m = torch.zeros_like(self.x)
         self.networks = Networks(model, data, self.streams, self.x[None], precision=run.runtime.precision)
         self.losses = torch.zeros(2, dtype=torch.float64, device=self.x.device)  # sum and number of losses
         at_once = 1 if has_batch_norm(model) else max(1, POOLED_IMAGES // run.optim.batch_size)
@@ -76,7 +79,8 @@ class AllReduceTraining:
         metrics = self.evaluator.averaged(self.x, self.networks.statistics)
         if (loss := optim.mean_loss_(self.losses)) is not None:
             metrics["train_loss"] = loss
-        gradients, time = self.done * self.run.workers, self.ends[self.done]
+        gradients = self.done * self.run.workers
+        time = self.ends[self.done]
         metrics["virtual_seconds"] = time * self.run.clock.gradient_seconds
         return Measurement(metrics, gradients, gradients * self.run.optim.batch_size / len(self.data.train), time)
 

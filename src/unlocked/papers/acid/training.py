@@ -59,8 +59,12 @@ class Simulated:
     """
 
     def __init__(self, events: Schedule, cuts: list[range], engine: Engine, source: GradientSource) -> None:
-        self.events, self.cuts, self.engine, self.source = events, cuts, engine, source
-        self.spans, self.counts = len(cuts), engine.counts
+        self.events = events
+        self.cuts = cuts
+        self.engine = engine
+        self.source = source
+        self.spans = len(cuts)
+        self.counts = engine.counts
 
     def length(self, span: int) -> int:
         return sum(1 for _ in schedules.levels(self.events, self.cuts[span]))
@@ -84,7 +88,8 @@ class GossipTraining(Simulated):
     """Network training by gossip, with or without momentum."""
 
     def __init__(self, run: Baseline, data: Dataset) -> None:
-        self.run, self.data = run, data
+        self.run = run
+        self.data = data
         model = common.build_model(run, data)
         start = common.initial_parameters(run, data, model)
         graph = topology.build(run.graph, run.workers, run.seed)
@@ -109,7 +114,9 @@ class GossipTraining(Simulated):
         super().__init__(events, cuts, engine, self.networks)
 
     def measure(self, spans: int) -> Measurement:
-        engine, run, time = self.engine, self.run, float(self.engine.last.max())
+        engine = self.engine
+        run = self.run
+        time = float(self.engine.last.max())
         own = {"virtual_seconds": time * run.clock.gradient_seconds}
         if (loss := mean_loss_(engine.losses)) is not None:
             furthest = int(engine.steps.argmax())
@@ -144,12 +151,17 @@ class StudyTraining(Simulated):
         if isinstance(run, QuadraticBaseline):
             q = run.quadratic
             source = Quadratic(*shape, seed=run.seed, noise=q.noise, heterogeneous=q.heterogeneous)
-            start, rates = np.zeros(shape), [run.optim.lr] * int(events.gradients_per_worker().max())
-            momentum, at_start = run.optim.momentum, run.gradient_read == "start"
+            start = np.zeros(shape)
+            rates = [run.optim.lr] * int(events.gradients_per_worker().max())
+            momentum = run.optim.momentum
+            at_start = run.gradient_read == "start"
         else:
-            source, events = Quadratic(*shape, seed=run.seed), events.only(events.kind == COMMUNICATION)
-            start, rates = seeding.generator(run.seed, "start").standard_normal(shape), []
-            momentum, at_start = 0.0, False
+            source = Quadratic(*shape, seed=run.seed)
+            events = events.only(events.kind == COMMUNICATION)
+            start = seeding.generator(run.seed, "start").standard_normal(shape)
+            rates = []
+            momentum = 0.0
+            at_start = False
         engine = Engine(
             torch.from_numpy(start),
             gossip.constants_of(run),

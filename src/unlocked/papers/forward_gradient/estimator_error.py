@@ -55,7 +55,9 @@ class Comparison:
     """
 
     def __init__(self, run: settings.EstimatorError, data: Dataset, net: Net, step: int) -> None:
-        self.run, self.net, self.step = run, net, step
+        self.run = run
+        self.net = net
+        self.step = step
         self.batch = first_batch(run, data)
         anew = seeding.integer(run.seed, "ntk of the error study", step)
         self.heads = {
@@ -77,10 +79,13 @@ class Comparison:
         """Return the estimate of a guess. For random guesses, `number` selects the noise."""
         kind, averaged = SPACES[space]
         return estimate(
-            self.net.blocks, self.heads.get(guess, self.net.auxiliaries), *self.batch,
+            self.net.blocks,
+            self.heads.get(guess, self.net.auxiliaries),
+            *self.batch,
             Method("global", guess, kind, averaged=averaged, normalise=normalise),
-            generator=network.noise(self.run, "error study", self.step, number), measure=measure,
-        )  # fmt: skip
+            generator=network.noise(self.run, "error study", self.step, number),
+            measure=measure,
+        )
 
     def metrics(self) -> Metrics:
         """Return all metrics."""
@@ -96,7 +101,8 @@ class Comparison:
 
     def of_random(self, space: str) -> Metrics:
         """Return the metrics of random guesses in a space."""
-        found, squares = aligned(f"random/{space}", self.estimate("random", space, 1, measure=True)), []
+        found = aligned(f"random/{space}", self.estimate("random", space, 1, measure=True))
+        squares = []
         total: dict[str, Tensor] = {}
         most = min(self.run.tangents, FEW) if space == "weight_per_sample" else self.run.tangents
         for number in range(1, (max(most, DRAWS) if space == "activity" else most) + 1):
@@ -133,7 +139,8 @@ def compare(case: str, found: dict[str, Tensor], truth: dict[str, Tensor]) -> Me
 
     All tensors of a block are joined.
     """
-    cosine, error = [], []
+    cosine = []
+    error = []
     for block in range(len({name.split(".")[1] for name in truth if name.startswith("blocks.")}) - 1):
         names = [name for name in truth if name.startswith(f"blocks.{block}.")]
         estimated, true = (torch.cat([side[name].flatten() for name in names]) for side in (found, truth))

@@ -37,7 +37,9 @@ class Net(nn.Module):
         probes: nn.ModuleList | None = None,
     ) -> None:
         super().__init__()
-        self.blocks, self.auxiliaries, self.guess_auxiliaries = blocks, auxiliaries, guess_auxiliaries
+        self.blocks = blocks
+        self.auxiliaries = auxiliaries
+        self.guess_auxiliaries = guess_auxiliaries
         self.probes = probes
 
     def forward(self, features: Tensor) -> Tensor:
@@ -80,7 +82,8 @@ def auxiliaries(run: ForwardRun, data: Dataset, name: str, seed: int, norm: str 
 
 
 def _blocks(run: ForwardRun, data: Dataset, norm: str) -> blocks.Blocks:
-    model, seed = run.model, run.seed
+    model = run.model
+    seed = run.seed
     options: dict[str, Any] = {"width": model.width, "init": model.init, "stem": model.stem}
     return blocks.build(model.name, channels=data.channels, norm=norm, seed=seed, **options)
 
@@ -121,9 +124,17 @@ def estimated(
     """Return the estimate of the run's method, with noise seeded by `names`. Measuring uses the mode `projection`."""
     method = replace(run.method, mode="projection") if measure else run.method
     return estimate(
-        net.blocks, net.auxiliaries, images, labels, method, generator=noise(run, *names),
-        guess_auxiliaries=net.guess_auxiliaries, measure=measure, probes=None if measure else net.probes, **options,
-    )  # fmt: skip
+        net.blocks,
+        net.auxiliaries,
+        images,
+        labels,
+        method,
+        generator=noise(run, *names),
+        guess_auxiliaries=net.guess_auxiliaries,
+        measure=measure,
+        probes=None if measure else net.probes,
+        **options,
+    )
 
 
 def tested(net: Net, run: Trained, data: Dataset) -> Net:
@@ -133,7 +144,8 @@ def tested(net: Net, run: Trained, data: Dataset) -> Net:
     """
     net = copy.deepcopy(net)
     if run.test_statistics == "recalibrate":
-        batches, size = run.evaluation.recalibration_batches, run.optim.batch_size
+        batches = run.evaluation.recalibration_batches
+        size = run.optim.batch_size
         evaluate.recalibrate_(net, data.train, batches=batches, batch_size=size, seed=run.seed)
     return net.eval()
 
@@ -144,7 +156,8 @@ def accuracy_and_loss(net: Net, split: Split | StreamedSplit) -> tuple[Tensor, T
     Those of the probes follow, if there are any. All samples have the same weight, and images are not augmented.
     `net` comes from `tested`.
     """
-    right, loss = [], []
+    right = []
+    loss = []
     with torch.no_grad():
         for part in torch.arange(len(split)).split(EVALUATION_BATCH):
             images, labels = split.batch(part)

@@ -19,7 +19,7 @@ from unlocked.papers.forward_gradient.settings import (
     HeadGuess,
     LocalLearning,
     LocalNoise,
-)  # fmt: skip
+)
 from unlocked.papers.forward_gradient.study_settings import STUDIES, EstimatorError, FreshNetStudy
 from unlocked.papers.run import Paper, PaperScale
 from unlocked.settings import Settings, flatten, setting
@@ -41,8 +41,15 @@ def kind_of(settings: Mapping[str, Any]) -> type[ForwardRun]:
 
 
 KINDS: tuple[type[ForwardRun], ...] = (
-    Backpropagation, FrozenBlocks, LocalLearning, GlobalNoise, LocalNoise, HeadGuess, EstimatorError, FreshNetStudy,
-)  # fmt: skip
+    Backpropagation,
+    FrozenBlocks,
+    LocalLearning,
+    GlobalNoise,
+    LocalNoise,
+    HeadGuess,
+    EstimatorError,
+    FreshNetStudy,
+)
 
 
 @dataclass(frozen=True)

@@ -26,7 +26,7 @@ from unlocked.papers.run import (
     NetworkEvaluation,
     NetworkRuntime,
     Run,
-    number,  # fmt: skip
+    number,
 )
 from unlocked.settings import Settings, inside, setting
 from unlocked.vision import networks

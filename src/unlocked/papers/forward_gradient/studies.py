@@ -72,7 +72,8 @@ class Study:
         return {"metrics": self.metrics, "steps": self.steps}
 
     def restore(self, state: dict[str, Any]) -> None:
-        self.metrics, self.steps = dict(state["metrics"]), state["steps"]
+        self.metrics = dict(state["metrics"])
+        self.steps = state["steps"]
 
 
 def auxiliary_cost(run: settings.FreshNetStudy, data: Dataset) -> Iterator[Case]:
@@ -97,7 +98,8 @@ def forward_mode_cost(run: settings.FreshNetStudy, data: Dataset) -> Iterator[Ca
 
     `tangents` is not timed, since it takes as long as that many separate Jacobian-vector products.
     """
-    net, device = network.build(run, data), run.runtime.device
+    net = network.build(run, data)
+    device = run.runtime.device
     images, labels = first_batch(run, data)
 
     def cost(start: int, inputs: Tensor) -> Metrics:
@@ -203,7 +205,8 @@ def one_pass_errors(run: settings.FreshNetStudy, data: Dataset, norm: str, case:
     metrics: Metrics = {f"per_sample_error/{case}": [], f"batch_level_error/{case}": []}
     for index, (guess, inputs) in enumerate(zip(guesses, passes.chain(net.blocks, images), strict=False)):
         step = passes.forward(index, net.blocks[index], inputs, chained=False)
-        tail, space = [*net.blocks[index + 1 :], net.auxiliaries[-1]], spaces.Activity(averaged=False)
+        tail = [*net.blocks[index + 1 :], net.auxiliaries[-1]]
+        space = spaces.Activity(averaged=False)
         found = forward_mode.slopes(step, tail, labels, space, {"output": guess}, one_pass=True)
         exact = projected.coefficients[f"blocks.{index}.output"]
         for error, one, true in (("per_sample", found, exact), ("batch_level", found.sum(), exact.sum())):

@@ -37,7 +37,8 @@ def by_block(part: str, accuracy: Tensor, loss: Tensor, blocks: int | None = Non
 
     Values after the first `blocks` are those of probes.
     """
-    accuracies, losses = accuracy[:blocks].tolist(), loss[:blocks].tolist()
+    accuracies = accuracy[:blocks].tolist()
+    losses = loss[:blocks].tolist()
     metrics = {
         f"{part}_accuracy": accuracies[-1],
         f"{part}_loss": losses[-1],
@@ -53,7 +54,8 @@ class ForwardTraining:
     """A training in progress, divided into spans of steps between evaluations."""
 
     def __init__(self, run: Trained, data: Dataset) -> None:
-        self.run, self.data = run, data
+        self.run = run
+        self.data = data
         self.net = network.build(run, data)
         network.execute_as_set_(self.net, run)
         self.named = dict(self.net.named_parameters())
@@ -75,7 +77,9 @@ class ForwardTraining:
 
         The incomplete last batch of an epoch is left out.
         """
-        split, size, seed = self.data.train, self.run.optim.batch_size, self.run.seed
+        split = self.data.train
+        size = self.run.optim.batch_size
+        seed = self.run.seed
         epoch, place = divmod(step, len(split) // size)
         indices = epoch_order(seed, epoch, len(split))[place * size : (place + 1) * size]
         return split.batch(indices, seeding.integer(seed, "augmentation", step))
@@ -85,7 +89,8 @@ class ForwardTraining:
 
         The update is `m <- momentum m + g + decay theta`, `theta <- theta - lr m`.
         """
-        sgd, runtime = self.run.optim, self.run.runtime
+        sgd = self.run.optim
+        runtime = self.run.runtime
         images, labels = self.batch(number)
         network.redraw_(self.net, self.run, number)
         if runtime.channels_last:
@@ -158,7 +163,8 @@ class ForwardTraining:
         return metrics
 
     def _measured(self, step: int, number: int) -> measures.Measures:
-        size, net = self.run.measure.batch_size, self.net
+        size = self.run.measure.batch_size
+        net = self.net
         order = seeding.generator(self.run.seed, "measured batches").permutation(len(self.data.train))
         images, labels = self.data.train.batch(np.sort(order[number * size : (number + 1) * size]))
         if self.run.method.of_guess.redrawn:
@@ -179,4 +185,5 @@ class ForwardTraining:
         device = self.run.runtime.device
         self.buffers = {name: buffer.to(device) for name, buffer in state["buffers"].items()}
         self.sums.copy_(state["sums"])
-        self.samples, self.best = state["samples"], state["best"]
+        self.samples = state["samples"]
+        self.best = state["best"]

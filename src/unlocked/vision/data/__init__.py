@@ -74,7 +74,8 @@ def source(name: str, root: str | Path) -> str:
 
     Images of copies are not decoded for this, and archives are not unpacked.
     """
-    about, root = DATASETS[name], Path(root).expanduser()
+    about = DATASETS[name]
+    root = Path(root).expanduser()
     if copy := _find(about, root):
         return copy.source
     if about.packed and (archive := about.packed(root)):
@@ -118,7 +119,8 @@ def load(
     """
     from unlocked.vision.data.splits import Dataset
 
-    about, root = choose_data_set("data", name), Path(root).expanduser()
+    about = choose_data_set("data", name)
+    root = Path(root).expanduser()
     augmentation = choose("augmentation", augmentation or about.augmentation, AUGMENTATIONS)
     copy = _find(about, root)
     names: tuple[str, ...] = ()
@@ -161,11 +163,14 @@ def _split(
         if not 1 <= limit <= len(labels):
             raise SettingError(setting, limit, f"must be 1 to {len(labels)}, the samples there are, or null for all")
         kept = np.sort(seeding.generator(SUBSET_SEED, setting).permutation(len(labels))[:limit])
-        images, labels = images[kept], labels[kept]
+        images = images[kept]
+        labels = labels[kept]
     style = torch.from_numpy(labels.astype(np.int64, copy=False)), about.mean, about.std, augmentation
     if not about.in_memory:
         return splits.StreamedSplit(tuple(images), *style, size, threads, as_shown)
-    pixels, padding, there = torch.from_numpy(images), about.padding, images.shape[-1]
+    pixels = torch.from_numpy(images)
+    padding = about.padding
+    there = images.shape[-1]
     if there < min(size, about.size):
         right = f"the {about.title} images that are there have {there} pixels: set data.size={there}"
         raise SettingError("data.size", size, right)

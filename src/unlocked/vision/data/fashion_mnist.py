@@ -25,8 +25,17 @@ FILES = {
     "t10k-labels-idx1-ubyte.gz": "0402a96d92fd2663957122ceb108a494c5af83dab82d92729df917d7dec38c34",
 }
 NAMES = (
-    "tshirt(top)?", "trousers?", "pullover", "dress", "coat", "sandals?", "shirt", "sneakers?", "bag", "ankleboots?",
-)  # fmt: skip
+    "tshirt(top)?",
+    "trousers?",
+    "pullover",
+    "dress",
+    "coat",
+    "sandals?",
+    "shirt",
+    "sneakers?",
+    "bag",
+    "ankleboots?",
+)
 
 
 def places(root: Path) -> list[Path]:

@@ -74,7 +74,8 @@ def fetch_batches(cifar: Any, found: Path | None, root: Path, download: bool, ve
     folder = found or root / cifar.base_folder
     md5s = {folder / name: md5 for name, md5 in (*cifar.train_list, *cifar.test_list)}
     if found is None:
-        missing, advice = f"{cifar.__name__} is not (or not whole) in {folder}", f"unpack {cifar.url} into {root}"
+        missing = f"{cifar.__name__} is not (or not whole) in {folder}"
+        advice = f"unpack {cifar.url} into {root}"
         archive = {"filename": cifar.filename, "md5": cifar.tgz_md5}
         fetch(download, missing, advice, lambda: download_and_extract_archive(cifar.url, str(root), **archive))
     for path, md5 in md5s.items():
@@ -92,12 +93,14 @@ def unpickled(paths: Sequence[Path], classes: int, first: int, key: str = "label
     # The array is allocated before the number of images is known; file sizes give an upper limit that is a little too
     # high. This avoids a second copy of all images, 3.9 GB for ImageNet32. Memory that is never written costs nothing.
     room = np.empty((sum(path.stat().st_size for path in paths) // 3072, 3, 32, 32), np.uint8)
-    all_labels, count = [], 0
+    all_labels = []
+    count = 0
     for path in paths:
         with reading(path), path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             _check_sizes(content)
             batch = _ArrayUnpickler(content, encoding="latin1").load()  # Python 2 wrote CIFAR's files
-            images, labels = batch["data"], _numbers(batch[key])
+            images = batch["data"]
+            labels = _numbers(batch[key])
             if images.dtype != np.uint8 or images.shape[:1] != labels.shape or images.shape[1:] != (3072,):
                 raise ValueError(f"data {images.dtype} {images.shape}, labels {labels.shape}")
             if labels.min(initial=first) < first or labels.max(initial=first) >= first + classes:

@@ -45,7 +45,8 @@ def places(root: Path) -> list[Path]:
     First `imagenet32`, then the folders of the unpacked archives inside and beside it, then other folders with the data
     set's name.
     """
-    base, others = root / "imagenet32", images.below(root, ["imagenet32", "imagenet32train", "imagenet32val"])
+    base = root / "imagenet32"
+    others = images.below(root, ["imagenet32", "imagenet32train", "imagenet32val"])
     return [base, *(base / archive for archive in ARCHIVES), *(root / archive for archive in ARCHIVES), *others]
 
 
@@ -72,13 +73,15 @@ def imagenet32(root: Path, _download: bool, verify: bool) -> Read:
 
     The images take 3.9 GB of memory.
     """
-    base, files = root / "imagenet32", [path for path in batches(root) if path is not None]
+    base = root / "imagenet32"
+    files = [path for path in batches(root) if path is not None]
     if len(files) < len(BATCHES):
         lost = BATCHES[batches(root).index(None)]
         advice = f"get {ARCHIVES[0]}.zip and {ARCHIVES[1]}.zip from image-net.org/download-images.php"
         where = f"ImageNet32's {lost} is not in {', '.join(map(str, places(root)))}"
         raise DataError(f"{where}: {advice} (an account is needed) and unpack them into {base}")
-    train, test = unpickled(files[:10], 1000, first=1), unpickled(files[10:], 1000, first=1)
+    train = unpickled(files[:10], 1000, first=1)
+    test = unpickled(files[10:], 1000, first=1)
     counts = len(train[0]), len(test[0])
     if verify and counts != IMAGES:
         raise DataError(f"{base} holds {counts} training and test images instead of {IMAGES}")

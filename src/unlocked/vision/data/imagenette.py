@@ -65,7 +65,8 @@ def imagenette(root: Path, download: bool, verify: bool) -> Read:
     full = next(iter(ARCHIVES))
     archive = _find_archive(root) or root / full
     if not archive.is_file():
-        missing, advice = f"Imagenette is not in {root}", f"put {URL}/{full} there, packed or unpacked"
+        missing = f"Imagenette is not in {root}"
+        advice = f"put {URL}/{full} there, packed or unpacked"
         fetch(download, missing, advice, lambda: utils.download_url(f"{URL}/{full}", str(root), md5=ARCHIVES[full]))
     if verify and not utils.check_integrity(str(archive), md5 := ARCHIVES[archive.name]):
         raise DataError(f"{archive} is damaged: its MD5 must be {md5}; delete it to fetch it anew")

@@ -50,9 +50,12 @@ class Found:
     @cached_property
     def copies(self) -> str:
         """How this copy differs from the original, e.g. `JPEG copies at 16 pixels, 3 of 10 classes`; may be empty."""
-        about, images, text = self.about, len(self.train.classes), ""
+        about = self.about
+        images = len(self.train.classes)
+        text = ""
         if about.in_memory:
-            (where, content), (_, tested) = next(iter(self.train)), next(iter(self.test))
+            (where, content) = next(iter(self.train))
+            (_, tested) = next(iter(self.test))
             pixels = _decoded(where, content, lambda image: image.height)
             forms = self.train.lossy(content) | self.test.lossy(tested)
             text = f"{' and '.join(sorted(forms))} copies" if about.lossless and forms else ""
@@ -201,7 +204,8 @@ def _decode(part: Encoded, channels: int) -> np.ndarray:
 
     Raises `DataError` if they are not square or differ in size.
     """
-    mode, images = {1: "L", 3: "RGB"}[channels], np.empty((0, 0, 0, 0), np.uint8)
+    mode = {1: "L", 3: "RGB"}[channels]
+    images = np.empty((0, 0, 0, 0), np.uint8)
     for index, (where, content) in enumerate(part):
         pixels = np.atleast_3d(_decoded(where, content, lambda image: np.asarray(in_colours(image, mode))))
         if not index:

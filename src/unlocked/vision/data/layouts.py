@@ -164,7 +164,8 @@ def _pictures(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | 
     test = next((part for part in tested if part in parts), None)
     if "train" not in parts or test is None:
         return None
-    train, held = by_class(*parts["train"]), find_classified(parts[test][0]) or by_class(*parts[test])
+    train = by_class(*parts["train"])
+    held = find_classified(parts[test][0]) or by_class(*parts[test])
     if {*held.classes} == {"images"} != {*train.classes}:
         raise DataError(
             f"{parts[test][0]}: images/ has images of unknown classes: val_annotations.txt is not beside it"
@@ -179,7 +180,8 @@ def find_classified(folder: Path) -> Encoded | None:
     above them (ImageNet on Kaggle).
     """
     tables = [folder / "val_annotations.txt", *(above / "LOC_val_solution.csv" for above in list(folder.parents)[:4])]
-    table, files = next((path for path in tables if path.is_file()), None), _files(folder / "images") or _own(folder)
+    table = next((path for path in tables if path.is_file()), None)
+    files = _files(folder / "images") or _own(folder)
     if table is None or not files:
         return None
     with reading(table):
@@ -191,7 +193,8 @@ def _classes(table: bytes, images: Sequence[str]) -> list[str]:
 
     The lines also contain bounding boxes. The file may have any separators, and be encoded as UTF-8 or UTF-16.
     """
-    text, known = table.decode("utf-16" if table[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"), set(images)
+    text = table.decode("utf-16" if table[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+    known = set(images)
     lines = (re.findall(r"\w+", line) for line in text.splitlines())
     named = ((name, words) for words in lines for name in words if re.fullmatch(r"n\d+", name))
     classes = {word: name for name, words in named for word in words if word in known}

@@ -70,7 +70,8 @@ class OwnImages:
         """Return images of size × size pixels and their labels, like any reader of a data set (`registry.Read`)."""
         self._check(verify)
         size = size or self._choose_size()
-        parts, left_out = [], list(self.layout.left_out)
+        parts = []
+        left_out = list(self.layout.left_out)
         for name, part, labels in zip(("train", "test"), self.layout[1:3], self.labels, strict=False):
             assert isinstance(part, Encoded)
             pixels, labels, lost = self._read_part(name, part, labels, size, threads)
@@ -82,7 +83,8 @@ class OwnImages:
             say(f"left out {files} without a readable image or a class: {named}{advise(left_out)}")
         notes = [] if self.about.is_folder else [images.describe_part(self.about, self.classes, self.counts[0])]
         if self.layout.test is None:
-            (pixels, labels), held = parts[0], _hold_out(parts[0][1])
+            (pixels, labels) = parts[0]
+            held = _hold_out(parts[0][1])
             parts = [(pixels[~held], labels[~held]), (pixels[held], labels[held])]
             notes.append("a fifth held out for testing")
         if not all(len(labels) for _, labels in parts):
@@ -194,7 +196,8 @@ def find(about: Description, root: Path) -> OwnImages | None:
         folder = next((folder for name, folder in places if compose(name) == wanted and folder.is_dir()), None)
         return None if folder is None else OwnImages(about, _sort(find_layout(folder, about.tested)))
     folders = [] if not about.folders or about.archived(root) else images.called(root, about.folders)
-    layouts, errors = [], []
+    layouts = []
+    errors = []
     for folder in folders:
         try:
             layouts.append(find_layout(folder, about.tested))

@@ -157,7 +157,8 @@ def _in_classes(place: Path, tested: Sequence[str]) -> Layout:
         test, lost = next((of_part[part] for part in tested if of_part[part][0].files), (None, []))
     else:
         train, left_out = _by_class([place])
-        test, lost = None, []
+        test = None
+        lost = []
     named = layouts.find_part_folders(place)
     if train.files and not ("train" in named and len(named) > 1):
         return Layout(place, train, test, left_out + lost)
@@ -175,7 +176,9 @@ def _by_class(folders: Sequence[Path]) -> tuple[Encoded, list[str]]:
 
 def _collect(classes: Iterable[tuple[str, Path]]) -> tuple[Encoded, list[str]]:
     """Return the images below folders, each given with its class, and the files of no readable format."""
-    files, names, left_out = [], [], []
+    files = []
+    names = []
+    left_out = []
     for name, folder in classes:
         for place in sorted(place for place, _ in layouts.walk(folder)):
             for path in _images_in(place):

@@ -99,7 +99,8 @@ def _locate_pixels(crops: Tensor, height: int, width: int, padding: int) -> Tens
 
 def _draw(high: int, count: int, seeds: Sequence[int]) -> Tensor:
     """Draw `count` integers below `high`, an equal number from each seed. Numbers only depend on their own seed."""
-    generator, each = torch.Generator(), count // len(seeds)
+    generator = torch.Generator()
+    each = count // len(seeds)
     return torch.cat([torch.randint(high, (each,), generator=generator.manual_seed(seed)) for seed in seeds])
 
 
@@ -175,7 +176,8 @@ class StreamedSplit(_Batches):
         from PIL import Image
         from torchvision.transforms import functional
 
-        path, shape = Path(self.files[index]), [self.size, self.size]
+        path = Path(self.files[index])
+        shape = [self.size, self.size]
         with reading(path):
             if self.as_shown:
                 image = viewer.show(path.read_bytes())
@@ -206,11 +208,14 @@ def _random_box(height: int, width: int, generator: torch.Generator) -> tuple[in
     ratio.
     """
     for area, log_aspect, down, right in torch.rand((10, 4), generator=generator, dtype=torch.float64).tolist():
-        area, aspect = height * width * (0.08 + 0.92 * area), (4 / 3) ** (2 * log_aspect - 1)
-        rows, columns = round((area / aspect) ** 0.5), round((area * aspect) ** 0.5)
+        area = height * width * (0.08 + 0.92 * area)
+        aspect = (4 / 3) ** (2 * log_aspect - 1)
+        rows = round((area / aspect) ** 0.5)
+        columns = round((area * aspect) ** 0.5)
         if 0 < rows <= height and 0 < columns <= width:
             return int(down * (height - rows + 1)), int(right * (width - columns + 1)), rows, columns
-    rows, columns = min(height, round(width * 4 / 3)), min(width, round(height * 4 / 3))
+    rows = min(height, round(width * 4 / 3))
+    columns = min(width, round(height * 4 / 3))
     return (height - rows) // 2, (width - columns) // 2, rows, columns
 
 

@@ -90,7 +90,8 @@ def fit(image: Image, size: int) -> Image:
     from PIL.Image import Resampling
 
     side = min(image.size)
-    left, top = (image.width - side) // 2, (image.height - side) // 2
+    left = (image.width - side) // 2
+    top = (image.height - side) // 2
     method = Resampling.BOX if side >= 2 * size else Resampling.BICUBIC
     return image.resize((size, size), method, (left, top, left + side, top + side))
 
@@ -134,7 +135,8 @@ def _in_eight_bits(image: Image) -> Image:
     values = np.nan_to_num(np.asarray(image), posinf=0, neginf=0)
     if image.mode.startswith("I;16") or (image.mode == "I" and image.format in ("PNG", "PPM")):
         return Image.fromarray((values // 257).astype(np.uint8))
-    low, high = min(0.0, float(values.min())), max(1.0, float(values.max()))
+    low = min(0.0, float(values.min()))
+    high = max(1.0, float(values.max()))
     return Image.fromarray(np.round((values.astype(np.float64) - low) * (255 / (high - low))).astype(np.uint8))
 
 

@@ -66,7 +66,8 @@ def check_accounts(training: ProcessTraining) -> dict[str, Any]:
     The number of gradients is exact, both workers of a pair count the same averagings, and no worker has begun more
     averagings than it owed.
     """
-    counts, tallies = training.counts(), training.tallies()
+    counts = training.counts()
+    tallies = training.tallies()
     assert counts["gradients"] == sum(counts["gradients_per_worker"]) == training.total
     assert counts["gradients_per_worker"] == [tally.steps for tally in tallies]
     assert counts["deaths"] == []

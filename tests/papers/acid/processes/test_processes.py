@@ -69,7 +69,8 @@ def test_sums_are_conserved(short: Short, started: Started, method: str) -> None
     """
     training = started(short(800, {"rate": 2.0, "method": method, "optim.lr": 1e-38, "optim.momentum": 0.0}))
     draws = torch.Generator().manual_seed(0)
-    size, states = len(training.start), {}
+    size = len(training.start)
+    states = {}
     for worker in range(4):
         x = torch.randn(size, generator=draws)
         x_tilde = x + torch.randn(size, generator=draws) if method == "acid" else x
@@ -160,7 +161,8 @@ def test_continued_runs_lose_nothing(short: Short, started: Started) -> None:
 
 def test_a_run_that_lacks_its_end_alone_gets_it(short: Short, started: Started) -> None:
     """A run that was saved after its last gradient starts its workers again for the final average only."""
-    first, second = started(short(40)), started(short(40))
+    first = started(short(40))
+    second = started(short(40))
     for span in range(first.spans):
         for _ in first.advance(span, 0):
             pass
@@ -197,7 +199,8 @@ def listening(*pids: int) -> list[str]:
 @pytest.mark.skipif(sys.platform != "linux", reason="looks at /dev/shm")
 def test_nothing_is_left(short: Short, started: Started) -> None:
     """After a run there is no worker process, shared memory, open port or thread left."""
-    memory, threads = set(os.listdir("/dev/shm")), set(threading.enumerate())
+    memory = set(os.listdir("/dev/shm"))
+    threads = set(threading.enumerate())
     training = started(short(40))
     drive(training)
     assert not alive(training)

@@ -65,7 +65,8 @@ def test_survivors_finish(short: Short, started: Started, kills: int) -> None:
             "runtime.timeout": 8,
         }
         training = started(short(240, settings))
-        lost, moment = int(draws.integers(4)), int(draws.integers(1, 200))
+        lost = int(draws.integers(4))
+        moment = int(draws.integers(1, 200))
         drive(training, moment, hit(training, lost))
         assert check_survivors(training, lost)["reason"] == "was killed by SIGKILL"
 

@@ -110,10 +110,12 @@ def points(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: float, 
 
     If all of them diverged, there is no mean. The cross is then below the axis, at a different height for each method.
     """
-    y, deviation = scale * table[key], scale * table[f"{key}_deviation"]
+    y = scale * table[key]
+    deviation = scale * table[f"{key}_deviation"]
     place = NO_RATE * (1 + 0.6 * len(ax.containers))
     ax.errorbar(x, y, yerr=deviation, markersize=3, elinewidth=0.7, **{"marker": "o"} | look)
-    lost, cross = table["diverged"] > 0, {"linestyle": "", "marker": "x", "color": look["color"]}
+    lost = table["diverged"] > 0
+    cross = {"linestyle": "", "marker": "x", "color": look["color"]}
     ax.plot(x[lost & y.notna()], y[lost & y.notna()], markersize=6, **cross)
     if len(gone := x[lost & y.isna()]):  # an empty line without clipping would count as a point in the figure's corner
         ax.plot(gone, [place] * len(gone), transform=ax.get_xaxis_transform(), markersize=3.5, clip_on=False, **cross)
@@ -185,7 +187,8 @@ def learning_rate(numbers: pd.DataFrame, _: Context) -> Canvas:
 
 def rates_by_condition(context: Context) -> pd.DataFrame:
     """Return the accuracy of the averaged model and of single workers by learning rate, partition and SGD momentum."""
-    frames, tables = with_both_accuracies(context.frames), []
+    frames = with_both_accuracies(context.frames)
+    tables = []
     partitions = [name for name in PARTITION_NAMES if name in frames.values("data.partition")]
     for momentum, partition in itertools.product(sorted(frames.values("optim.momentum"), reverse=True), partitions):
         own = frames.select(**{"optim.momentum": momentum, "data.partition": partition})
@@ -226,7 +229,8 @@ def relative(frames: Frames) -> Frames:
         loss=over_training(frames, "loss_difference"),
         accuracy=100 * frames.column("worker_test_accuracy_mean").astype(float),
     )
-    runs, same = frames.runs, ["workers", "data.partition", "pairing", "optim.momentum"]
+    runs = frames.runs
+    same = ["workers", "data.partition", "pairing", "optim.momentum"]
     usual = (runs["method"] == "baseline") & (runs["rate"] == 1)
     known = reference(runs, usual, same, list(MEASURES))
     return frames.assign(
@@ -240,7 +244,8 @@ def strengths(context: Context) -> pd.DataFrame:
 
     There is one row per condition (see `conditions`), number of workers and SGD momentum.
     """
-    frames, tables = relative(context.frames), []
+    frames = relative(context.frames)
+    tables = []
     names = {"optim.lr": "learning_rate", "optim.momentum": "sgd_momentum"}
     by = ["method", "workers", *names, "strength", "smaller"]
     for title, own in conditions(frames).items():
@@ -317,7 +322,8 @@ def gains(context: Context) -> pd.DataFrame:
     """
     runs = context.frames.runs
     frames = context.frames.assign(gradients=runs["counts.gradients"] // runs["workers"])
-    runs, same = frames.runs, ["workers", "clock.variation", "gradients"]
+    runs = frames.runs
+    same = ["workers", "clock.variation", "gradients"]
     known = reference(runs, runs["method"] == "baseline", same, list(GAINS.values()))
     gained = frames.assign(**{key: 100 * (runs[metric] - known[metric]) for key, metric in GAINS.items()})
     table = gained.select(method="acid").summary(same, *GAINS).rename(columns={"clock.variation": "variation"})

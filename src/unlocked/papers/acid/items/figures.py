@@ -96,16 +96,20 @@ SPANS = {"gradient": style.SKY, "communication": style.PURPLE, "idle": "0.93"}
 
 
 def figure_2(context: Context) -> Figure:
-    workers, horizon, averaging = 6, 6.0, 0.25
+    workers = 6
+    horizon = 6.0
+    averaging = 0.25
     events = schedules.poisson(topology.build("ring", workers), 1.0, gradients=workers * 60, seed=context.seeds[0])
-    together, alone = synchronous_trace(events, horizon, averaging), asynchronous_trace(events, horizon)
+    together = synchronous_trace(events, horizon, averaging)
+    alone = asynchronous_trace(events, horizon)
     figure, axes = style.new(1, 2, height=2.1, sharey=True)
     for ax, trace in zip(axes, (together, alone), strict=True):
         for (kind, worker), own in trace[trace["kind"].isin(SPANS)].groupby(["kind", "worker"]):
             bars = list(zip(own["start"], own["end"] - own["start"], strict=True))
             ax.broken_barh(bars, (worker - 0.36, 0.72), color=SPANS[kind], edgecolor="white", linewidth=0.8, label=kind)
         for row in trace[trace["kind"] == "averaging"].itertuples():
-            pair, label = [row.worker, row.peer], "averaging of a pair"
+            pair = [row.worker, row.peer]
+            label = "averaging of a pair"
             ax.plot([row.start] * 2, pair, color=style.PURPLE, linewidth=1, marker="o", markersize=2.5, label=label)
         ax.set(xlabel=TIME, xlim=(0, horizon), yticks=range(workers))
         ax.grid(False)
@@ -157,7 +161,9 @@ def growing_and_apart(context: Context) -> pd.DataFrame:
     These are the training loss at rate 1 by number of workers, and the consensus distance of the largest number of
     workers by rate.
     """
-    frames, largest, by = context.frames, context.settings.largest, ["method", "workers", "rate"]
+    frames = context.frames
+    largest = context.settings.largest
+    by = ["method", "workers", "rate"]
     once = frames.select(rate=1.0, workers=context.settings.workers).curves(["train_loss"], by)
     return pd.concat([once, frames.select(workers=largest).curves(["consensus_distance"], by)])
 
@@ -165,9 +171,12 @@ def growing_and_apart(context: Context) -> pd.DataFrame:
 @drawn_from(growing_and_apart)
 def ring_curves(numbers: pd.DataFrame, context: Context) -> Canvas:
     figure, (left, right) = style.new(1, 2, height=2.6)
-    workers, largest = context.settings.workers, context.settings.largest
-    panels = {"train_loss": (left, ["method", "workers"], by_workers(workers)),
-              "consensus_distance": (right, ["method", "rate"], at_rate)}  # fmt: skip
+    workers = context.settings.workers
+    largest = context.settings.largest
+    panels = {
+        "train_loss": (left, ["method", "workers"], by_workers(workers)),
+        "consensus_distance": (right, ["method", "rate"], at_rate),
+    }
     for metric, (ax, by, look) in panels.items():
         own = numbers[numbers["metric"] == metric]
         draw_curves(own, [(ax, metric, "epoch")], by, look, band=ax is right)
@@ -180,7 +189,8 @@ def ring_curves(numbers: pd.DataFrame, context: Context) -> Canvas:
 
 def against_both_clocks(context: Context) -> pd.DataFrame:
     """Return the numbers of `larger_setting`: loss and accuracy against epochs and against virtual time."""
-    frames, metrics = context.frames.select(rate=[1.0, None]), ["train_loss", "test_accuracy"]
+    frames = context.frames.select(rate=[1.0, None])
+    metrics = ["train_loss", "test_accuracy"]
     clocks = ("epoch", "virtual_time")
     return pd.concat([frames.curves(metrics, ["method", "workers"], x).assign(against=x) for x in clocks])
 
@@ -203,7 +213,8 @@ def larger_setting(numbers: pd.DataFrame, context: Context) -> Canvas:
 
 
 def figure_7(context: Context) -> Figure:
-    workers, names = 32, ("complete", "exponential", "ring")
+    workers = 32
+    names = ("complete", "exponential", "ring")
     figure, axes = style.new(1, len(names), height=2.5)
     numbers = []
     for ax, name in zip(axes, names, strict=True):
@@ -215,7 +226,8 @@ def figure_7(context: Context) -> Figure:
         ax.set_facecolor("0.82")  # grey: pairs without an edge; white: as often as expected
         image = ax.imshow(relative, cmap="RdBu_r", vmin=0.5, vmax=1.5)
         ax.grid(False)
-        p, dispersion = edges["p_value"][0], edges["chi_square"][0] / (len(edges) - 1)
+        p = edges["p_value"][0]
+        dispersion = edges["chi_square"][0] / (len(edges) - 1)
         probability = "p < .001" if p < 0.001 else f"p = {p:.3f}".replace("0.", ".")
         test = f"$\\chi^2$ test: {probability}\n$\\chi^2$ / degrees of freedom: {dispersion:.2f}"
         ax.set_title(f"{GRAPHS[name].title}\n{test}", fontsize="small")
@@ -248,13 +260,15 @@ def equivalent_rates(context: Context) -> pd.DataFrame:
     """
     import scipy.interpolate
 
-    frames, keys = context.frames.assign(distance=consensus(context.frames)), ["workers", "method", "rate"]
+    frames = context.frames.assign(distance=consensus(context.frames))
+    keys = ["workers", "method", "rate"]
     numbers = frames.summary(keys, "distance").sort_values(keys, ascending=[True, False, True], kind="stable")
     for n in frames.values("workers"):
         done = frames.completed.select(workers=n)
         baseline = done.select(method="baseline").runs.groupby("rate")["distance"].mean()
         own = done.select(method="acid").runs["distance"]
-        x, y = np.log(baseline), np.log(baseline.index)
+        x = np.log(baseline)
+        y = np.log(baseline.index)
         rates = np.exp(np.log(own).map(scipy.interpolate.interp1d(x, y, fill_value="extrapolate")))
         found = (numbers["workers"] == n) & (numbers["method"] == "acid")
         numbers.loc[found, ["equivalent_rate", "deviation"]] = rates.mean(), 0.0 if len(rates) == 1 else rates.std()
@@ -264,7 +278,8 @@ def equivalent_rates(context: Context) -> pd.DataFrame:
 @drawn_from(equivalent_rates)
 def equivalent_rate(numbers: pd.DataFrame, _: Context) -> Canvas:
     figure, (left, right) = style.new(1, 2, height=2.6)
-    workers, ours = sorted(numbers["workers"].unique()), numbers[numbers["method"] == "acid"].set_index("workers")
+    workers = sorted(numbers["workers"].unique())
+    ours = numbers[numbers["method"] == "acid"].set_index("workers")
     for n, color in zip(workers, shades("baseline", len(workers)), strict=True):
         baseline = numbers[(numbers["method"] == "baseline") & (numbers["workers"] == n)]
         look: dict[str, Any] = {"color": color, "marker": "o", "markersize": 3}
@@ -291,7 +306,8 @@ def decay_rate(rows: pd.DataFrame) -> float:
     It is fitted to the last two thirds of the run, without values so small that they are rounding errors. NaN if fewer
     than three values remain.
     """
-    time, value = rows["virtual_time"], rows["value"]
+    time = rows["virtual_time"]
+    value = rows["value"]
     kept = (time > time.max() / 3) & (value > 1e-20 * value.iloc[0])
     return -float(np.polyfit(time[kept], np.log(value[kept]), 1)[0]) if kept.sum() > 2 else float("nan")
 
@@ -317,7 +333,8 @@ def pure_gossip(numbers: pd.DataFrame, _: Context) -> Canvas:
     figure, ax = style.new(width=style.COLUMN * 1.4, height=2.8)
     for method, (_column, shift, symbol) in THEORY.items():
         rows = numbers[numbers["method"] == method]
-        y, look = np.arange(len(rows)) + shift, {"linestyle": "", "color": COLORS[method]}
+        y = np.arange(len(rows)) + shift
+        look = {"linestyle": "", "color": COLORS[method]}
         ax.errorbar(rows["measured"], y, xerr=rows["deviation"], marker="o", markersize=4, label=NAMES[method], **look)
         ax.plot(rows["theory"], y, marker="|", markersize=11, label=f"theory, {symbol}", **look)
     ax.set_yticks(range(len(rows)), [GRAPHS[name].title for name in rows["graph"]])
@@ -353,7 +370,8 @@ def times_to_a_loss(context: Context) -> pd.DataFrame:
     """Return the time to a training loss by method, for different gradient times and slowdowns of one worker."""
     loss = 1.02 * lowest(context.frames.completed).max()  # reached by every run
     runs = context.frames.runs.assign(time=time_to(context.frames, loss))
-    slow, calm = runs["clock.slow_workers"] == 1, runs["clock.variation"] == runs["clock.variation"].min()
+    slow = runs["clock.slow_workers"] == 1
+    calm = runs["clock.variation"] == runs["clock.variation"].min()
     one_slow = pd.concat([runs[~slow & calm].assign(x=1.0), runs[slow].assign(x=runs["clock.slow_factor"])])
     cases = {"spread": runs[~slow].assign(x=runs["clock.variation"]), "slow worker": one_slow}
     both = pd.concat([points.assign(case=case) for case, points in cases.items()])

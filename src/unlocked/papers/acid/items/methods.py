@@ -137,9 +137,13 @@ def with_others(known: Cases, setting: str, frames: Frames) -> Cases:
 
 # The files in `configs/published/` refer to these labels.
 GRAPH_ROWS = {NAMES["allreduce"]: {"method": "allreduce", "graph": None}} | rows(
-    "graph", ("baseline", "complete"), ("baseline", "exponential"), ("acid", "exponential"), ("baseline", "ring"),
+    "graph",
+    ("baseline", "complete"),
+    ("baseline", "exponential"),
+    ("acid", "exponential"),
+    ("baseline", "ring"),
     ("acid", "ring"),
-)  # fmt: skip
+)
 RATE_ROWS = {NAMES["allreduce"]: {"method": "allreduce", "rate": None}} | rows(
     "rate", *itertools.product(("baseline", "acid"), (1.0, 2.0))
 )

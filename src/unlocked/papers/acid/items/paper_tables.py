@@ -194,7 +194,8 @@ STATISTICS = {  # headers by metric
 
 
 def table_6(context: Context) -> Table:
-    frames, workers = context.frames, max(cell.settings["workers"] for cell in context.cells)
+    frames = context.frames
+    workers = max(cell.settings["workers"] for cell in context.cells)
     gradients = frames.column("counts.gradients_per_worker")
     measures = {
         "minutes": frames.column("virtual_seconds") / 60,

@@ -43,7 +43,8 @@ OVER_SEEDS = "Mean ± standard deviation over seeds"
 
 def time_scales(context: Context) -> Table:
     """Compute time scales from the eigenvalues of the expected averaging dynamics. They equal χ₁ and √(χ₁χ₂)."""
-    rows, largest = [], context.settings.largest
+    rows = []
+    largest = context.settings.largest
     for name in ("complete", "exponential", "torus", "ring"):
         spectrum = Spectrum.of(topology.build(name, largest))
         for method, symbol, own in (
@@ -62,7 +63,8 @@ def time_scales(context: Context) -> Table:
 
 
 def graph_constants(_: Context) -> Table:
-    sizes, symbols = methods.FITTED, {"chi1": "χ₁", "chi2": "χ₂", "root": "√(χ₁χ₂)"}
+    sizes = methods.FITTED
+    symbols = {"chi1": "χ₁", "chi2": "χ₂", "root": "√(χ₁χ₂)"}
     graphs = methods.graphs_of(sizes)
     numbers = constants(graphs, sizes)
     wide = numbers.pivot(index="graph", columns="workers").loc[graphs]
@@ -122,7 +124,8 @@ def time_model(sizes: Sequence[int], seeds: Sequence[int]) -> pd.DataFrame:
 
     `minutes` is a mean over seeds; for `ratio` and `overlapped_ratio`, a ratio of such means; for `idle`, a percentage.
     """
-    keys, ways = ["model", "method", "workers"], ("allreduce", "overlapped", "baseline")
+    keys = ["model", "method", "workers"]
+    ways = ("allreduce", "overlapped", "baseline")
     cases = list(itertools.product(TABLE_3_CLOCKS, ways, sizes, seeds))
     every = pd.DataFrame(cases, columns=[*keys, "seed"]).assign(minutes=[training_minutes(*case) for case in cases])
     waits = [(m, "idle", n, s, barrier_idle(m, n, s)) for m, n, s in itertools.product(TABLE_3_CLOCKS, sizes, seeds)]
@@ -204,7 +207,8 @@ def networks_on_the_ring(context: Context) -> Table:
 
 def larger_setting_statistics(context: Context) -> Table:
     frames = context.frames.labelled(methods.with_others(RATE_ROWS, "rate", context.frames))
-    each, talks = frames.column("counts.gradients_per_worker"), frames.column("counts.communications").astype(float)
+    each = frames.column("counts.gradients_per_worker")
+    talks = frames.column("counts.communications").astype(float)
     measured = {
         "minutes": frames.column("virtual_seconds") / 60,
         "slowest": each.map(min),
@@ -283,7 +287,8 @@ def quadratic(context: Context) -> Table:
     numbers = shown.drop(columns="diverged").rename(columns={"ratio_deviation": "deviation"})
     shown["data"] = shown["quadratic.heterogeneous"].map({True: "heterogeneous", False: "iid"})
     shown = shown.rename(columns={"optim.momentum": "momentum", "optim.lr": "lr"})
-    row, cells = "lr {lr:g}, momentum {momentum:g}, {data}", {"{row}: distance / rate 1": RATIO}
+    row = "lr {lr:g}, momentum {momentum:g}, {data}"
+    cells = {"{row}: distance / rate 1": RATIO}
     return tabulate(shown, row, cells, corner="quadratic, ring", numbers=numbers)
 
 
@@ -308,7 +313,8 @@ ENGINE_ROWS: methods.Cases = {
 def engines(context: Context) -> Table:
     frames = context.frames.completed.labelled(ENGINE_ROWS)
     talks = 2 * frames.column("counts.communications") / frames.column("counts.gradients")
-    frames, keys = frames.assign(per_gradient=talks, distance=consensus(frames)), ["method", "engine"]
+    frames = frames.assign(per_gradient=talks, distance=consensus(frames))
+    keys = ["method", "engine"]
     shown = frames.summary(["row", *keys], "per_gradient", "distance", "test_accuracy")
     shown = shown.join(distributions(frames.runs), on=keys)
     shown["difference"] = shown["variation"].where(shown["engine"] != "virtual")
@@ -351,7 +357,8 @@ def averagings_between_gradients(run: Mapping[str, Any]) -> np.ndarray:
     if isinstance(counted := run.get("counts.averagings_between_gradients"), list):
         return np.array(counted)
     clock = cluster.read_clock(run)
-    graph, gradients = topology.build(run["graph"], int(run["workers"]), run["seed"]), int(run["counts.gradients"])
+    graph = topology.build(run["graph"], int(run["workers"]), run["seed"])
+    gradients = int(run["counts.gradients"])
     return np.bincount(
         between_gradients(schedules.PAIRINGS[run["pairing"]](graph, run["rate"], gradients, run["seed"], clock))
     )

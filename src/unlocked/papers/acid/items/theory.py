@@ -31,8 +31,10 @@ def predicted_and_simulated(context: Context) -> pd.DataFrame:
     frames = context.frames.assign(
         distance=settled(context.frames, "consensus_distance"), loss=settled(context.frames, "loss_difference")
     )
-    (workers,), (dimension,) = frames.values("workers"), frames.values("quadratic.dimension")
-    spectrum, numbers = Spectrum.of(topology.build("ring", workers)), []
+    (workers,) = frames.values("workers")
+    (dimension,) = frames.values("quadratic.dimension")
+    spectrum = Spectrum.of(topology.build("ring", workers))
+    numbers = []
     for (lr, momentum, own_optima), runs in frames.runs.groupby(CASES):
         curve = predicted(spectrum, directions(dimension, lr, momentum, float(own_optima)))
         both = pd.concat([curve.assign(source="theory"), simulated(runs).assign(source="simulation")])
@@ -90,13 +92,15 @@ def simulated(runs: pd.DataFrame) -> pd.DataFrame:
     names = list(STUDIED)
     ratios = runs[names] / reference(runs, runs["method"] == "baseline", [], names)
     groups = ratios.assign(strength=runs["strength"])[runs["method"] == "acid"].groupby("strength")
-    means, deviations = groups.mean(), groups.std().fillna(0.0)
+    means = groups.mean()
+    deviations = groups.std().fillna(0.0)
     return means.join(deviations.add_suffix("_deviation")).reset_index()
 
 
 def recommended(dimension: int) -> pd.DataFrame:
     """Compute the strength with the lowest theoretical loss difference, by the deviation of the workers' optima."""
-    spreads, numbers = np.geomspace(0.03, 3.0, 7), []
+    spreads = np.geomspace(0.03, 3.0, 7)
+    numbers = []
     for n, (lr, momentum) in itertools.product((16, 64), OTHERS):
         spectrum = Spectrum.of(topology.build("ring", n))
         best = [stationary.best_strength(spectrum, directions(dimension, lr, momentum, s)[::10]) for s in spreads]
@@ -119,7 +123,8 @@ def limits(context: Context) -> pd.DataFrame:
 
     The stable product is computed by number of workers and by strength of the momentum.
     """
-    sizes, rows = context.frames.values("workers"), []
+    sizes = context.frames.values("workers")
+    rows = []
     for workers, momentum in itertools.product(sorted({4, 8, 16, 32, 64, 128, 256, *sizes}), SGD_MOMENTA):
         spectrum = Spectrum.of(topology.build("ring", workers))
         shown = {*BY_WORKERS.values(), *(STRENGTHS if workers in (16, 64) else ())} - {None}

@@ -46,7 +46,8 @@ from unlocked.papers.acid.processes.state import Checkpoint, Death, Sample, Stat
 # dies during its set-up is noticed earlier, because its connection closes.
 SET_UP_SECONDS = 1800.0
 GRANT_SECONDS = 0.04  # a worker is granted as many gradients ahead as it does in this time, plus two
-SAVE, FINAL = -1, -2  # occasions of `show`, besides sample numbers; averagings are halted first
+SAVE = -1  # occasions of `show`, besides sample numbers; averagings are halted first
+FINAL = -2
 
 
 @dataclass
@@ -86,12 +87,16 @@ class Coordinator(Hub):
             past: The checkpoint from which the workers start. It is updated during the run.
         """
         super().__init__()
-        self.gossip, self.past = gossip, past
-        self.total, self.samples_at, self.timeout = total, samples_at, timeout
+        self.gossip = gossip
+        self.past = past
+        self.total = total
+        self.samples_at = samples_at
+        self.timeout = timeout
         self.awaited: Callable[[], bool] | None = None  # condition that the main thread waits for
         self.closing = threading.Event()
         self.paused = self.running = self.closed = False
-        self.begun, self.trained = 0.0, past.seconds
+        self.begun = 0.0
+        self.trained = past.seconds
         self.apart: tuple[int, int] | None = None  # neighbours that cannot reach each other
         self.answers = {
             "ready": self._ready,
@@ -256,13 +261,15 @@ class Coordinator(Hub):
             self.changed.notify_all()
 
     def _ready(self, number: int, seconds: float, host: str, port: int) -> None:
-        self.members[number].ready, self.members[number].place = seconds, (host, port)
+        self.members[number].ready = seconds
+        self.members[number].place = (host, port)
         self._begin_if_ready()
 
     def _begin_if_ready(self) -> None:
         """Once all workers are set up, let them start at the same moment."""
         if not self.running and self.alive and all(m.ready for m in self.alive):
-            self.running, self.begun = True, time.perf_counter()
+            self.running = True
+            self.begun = time.perf_counter()
             for member in self.alive:
                 self.say(member.number, "meet", [(m.number, *m.place) for m in self.alive], self.unit())
             self._grant_all()
@@ -316,7 +323,8 @@ class Coordinator(Hub):
         """Grant a worker more gradients if it has few left, as long as there are any."""
         if self.paused or not self.running or member.number not in self.here:
             return
-        unit, done = self.unit(), self.done(member.number)
+        unit = self.unit()
+        done = self.done(member.number)
         want = 2 + int(GRANT_SECONDS / unit)
         if member.until - done > want // 2:
             return

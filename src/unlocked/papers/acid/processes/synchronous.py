@@ -26,7 +26,8 @@ class Synchronous(Worker):
         The network's parameters become views of the vector x. Returns 0 instead of a port, because neighbours do not
         connect to this worker.
         """
-        runtime, (store_host, port) = self.run.runtime, self.store
+        runtime = self.run.runtime
+        (store_host, port) = self.store
         wait = timedelta(seconds=runtime.timeout)
         os.environ["GLOO_SOCKET_IFNAME"] = os.environ["NCCL_SOCKET_IFNAME"] = interface_name(runtime.interface)
         dist.init_process_group(

@@ -36,7 +36,8 @@ class ProcessTraining:
     """A run with one process per worker. The workers are started when the first step is requested."""
 
     def __init__(self, run: ProcessRun, data: Dataset) -> None:
-        self.run, self.data = run, data
+        self.run = run
+        self.data = data
         where = launcher.set_rank_variables()
         if where is not None and where.size != run.workers:
             raise SettingError("workers", run.workers, f"{where.size} processes were started: one per worker is needed")
@@ -48,7 +49,8 @@ class ProcessTraining:
         self.spans = len(self.bounds) - 1
         model = common.build_model(run, data)
         self.start = common.initial_parameters(run, data, model).cpu()
-        self.measures, self.sgd = gossip.Measures(run, model, data), common.sgd_of(run, model, 0)
+        self.measures = gossip.Measures(run, model, data)
+        self.sgd = common.sgd_of(run, model, 0)
         self.constants = gossip.constants_of(run)
         self.coordinator: Coordinator | None = None
         self.store: Store | None = None  # through which all-reduce workers find each other
@@ -88,7 +90,8 @@ class ProcessTraining:
         """Yield once per gradient of the span, after the first `skip`. The workers do not wait for this loop."""
         if self.coordinator is None:
             self.coordinator = self.start_workers()
-        first, last = self.bounds[span] + skip + 1, self.bounds[span + 1]
+        first = self.bounds[span] + skip + 1
+        last = self.bounds[span + 1]
         for count in range(first, last + 1):
             # wake up about ten times per second, not for every gradient
             stride = self.stride(self.coordinator.unit())
@@ -139,7 +142,8 @@ class ProcessTraining:
         """Return the training loss since the last evaluation, and how every worker has spent its time."""
         shown = {worker: state.tally for worker, state in sample.states.items()}
         tallies = [*(self.past.tallies | shown).values()]
-        steps, loss = sum(t.steps for t in tallies), sum(t.loss_sum for t in tallies)
+        steps = sum(t.steps for t in tallies)
+        loss = sum(t.loss_sum for t in tallies)
         metrics: dict[str, Any] = {f"worker_{name}": [getattr(t, name) for t in tallies] for name in PER_WORKER}
         metrics["worker_staleness"] = [mean_staleness(t) for t in tallies]
         metrics["gradients_in_sample"] = steps
@@ -184,7 +188,8 @@ class ProcessTraining:
         past = Checkpoint.of(state)
         if any(kept is not None and kept.x.shape != self.start.shape for kept in past.states.values()):
             raise ValueError(f"its workers have not {len(self.start)} parameters")
-        self.past, self.measured = past, state["measured"]
+        self.past = past
+        self.measured = state["measured"]
 
 
 def added(histograms: Iterable[list[int]]) -> list[int]:
@@ -197,7 +202,8 @@ def averagings(tallies: Sequence[Tally], i: int, j: int) -> tuple[int, int]:
 
     The two can differ if one of the workers was lost during an averaging.
     """
-    asked, answered = tallies[i].asked, tallies[j].answered
+    asked = tallies[i].asked
+    answered = tallies[j].answered
     return asked[j] if asked else 0, answered[i] if answered else 0
 
 

@@ -53,9 +53,16 @@ class Worker:
     """
 
     def __init__(
-        self, channel: Channel, run: ProcessRun, data: Dataset, number: int, key: bytes, store: tuple[str, int],
-        start: Tensor, past: State | None,
-    ) -> None:  # fmt: skip
+        self,
+        channel: Channel,
+        run: ProcessRun,
+        data: Dataset,
+        number: int,
+        key: bytes,
+        store: tuple[str, int],
+        start: Tensor,
+        past: State | None,
+    ) -> None:
         """Create a worker without its network and vectors; `set_up` adds them.
 
         Args:
@@ -64,10 +71,17 @@ class Worker:
             start: The parameters (d,) from which all workers start.
             past: A state to continue from, or None.
         """
-        self.channel, self.run, self.data, self.number = channel, run, data, number
-        self.key, self.store, self.start, self.past = key, store, start, past
+        self.channel = channel
+        self.run = run
+        self.data = data
+        self.number = number
+        self.key = key
+        self.store = store
+        self.start = start
+        self.past = past
         self.changed = threading.Condition()  # guards everything that threads share
-        self.until, self.over = 0, False  # gradients that may be done in total; whether the run has ended
+        self.until = 0  # gradients that may be done in total
+        self.over = False  # whether the run has ended
         self.introduced = False  # whether connecting to the neighbours is finished
         self.busy_since: float | None = None
         self.stopped_at = 0.0  # time at which averagings were last halted
@@ -97,9 +111,11 @@ class Worker:
         self.data = self.data.to(device)
         self.streams = common.streams_of(run, self.data)
         self.vectors = Vectors(self.start.to(device), gossip.constants_of(run), gossip.dynamics_of(run), self.changed)
-        graph, rate = nx.empty_graph(run.workers), 0.0
+        graph = nx.empty_graph(run.workers)
+        rate = 0.0
         if isinstance(run, Gossip):
-            graph, rate = topology.build(run.graph, run.workers, run.seed), run.rate
+            graph = topology.build(run.graph, run.workers, run.seed)
+            rate = run.rate
         self.averaging = Averaging(
             self.vectors, graph, self.number, rate=rate, seed=run.seed, key=self.key, timeout=runtime.timeout
         )
@@ -119,13 +135,16 @@ class Worker:
         state. The sleep makes a slow worker slower by its factor if it has a core to itself. It is fixed here, because
         later measurements would include waiting; so it is the same for gossip and all-reduce.
         """
-        self.pause, before, measured = 0.0, self._buffers(), []
+        self.pause = 0.0
+        before = self._buffers()
+        measured = []
         for _ in range(WARM_UP):
             begun = time.perf_counter()
             self.computed(0)
             measured.append(time.perf_counter() - begun)
         self.networks.restore([before])
-        alone, clock = min(measured[1:]), self.run.clock
+        alone = min(measured[1:])
+        clock = self.run.clock
         self.pause = max(0.0, clock.slow_factor - 1) * alone if self.number < clock.slow_workers else 0.0
         return alone + self.pause
 
@@ -251,8 +270,12 @@ class Worker:
 
     def _counted(self) -> Tally:
         """Update the tally with the counts of the averagings since this process started, and return it."""
-        own, before, tally, workers = self.averaging, self.before, self.tally, range(self.run.workers)
-        tally.asked, tally.answered = [own.asked[k] for k in workers], [own.answered[k] for k in workers]
+        own = self.averaging
+        before = self.before
+        tally = self.tally
+        workers = range(self.run.workers)
+        tally.asked = [own.asked[k] for k in workers]
+        tally.answered = [own.answered[k] for k in workers]
         tally.averagings = sum(tally.asked) + sum(tally.answered)
         tally.in_vain = before.in_vain + own.in_vain
         tally.transfer_seconds = before.transfer_seconds + own.seconds
@@ -305,7 +328,8 @@ class Worker:
 
     def _granted(self, until: int, unit: float) -> None:
         with self.changed:
-            self.vectors.unit, self.until = unit, until
+            self.vectors.unit = unit
+            self.until = until
             self.changed.notify_all()
 
     def _show(self, occasion: Any, halt: bool) -> None:
@@ -315,9 +339,11 @@ class Worker:
                 self.changed.wait_for(lambda: self.introduced)
             self.averaging.hold()
             self.stopped_at = time.perf_counter()
-        vectors, buffers = self.vectors.copies(), self._buffers()
+        vectors = self.vectors.copies()
+        buffers = self._buffers()
         with self.changed:
-            owed, tally = self.averaging.owed, copy.deepcopy(self._counted())
+            owed = self.averaging.owed
+            tally = copy.deepcopy(self._counted())
         self.channel.send("shown", occasion, State(*vectors, owed=owed, buffers=buffers, tally=tally))
 
     def _continue(self) -> None:

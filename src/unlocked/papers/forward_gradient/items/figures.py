@@ -38,7 +38,8 @@ def cosines(context: Context) -> pd.DataFrame:
 
 @drawn_from(cosines)
 def alignment(numbers: pd.DataFrame, _: Context) -> Canvas:
-    guesses, blocks = numbers["guess"].unique(), numbers["block"].nunique()
+    guesses = numbers["guess"].unique()
+    blocks = numbers["block"].nunique()
     figure, axes = style.new(2, len(guesses), height=3.2, sharex=True, sharey=True, squeeze=False)
     for (space, title), row in zip(SPACES.items(), axes, strict=True):
         for guess, ax in zip(guesses, row, strict=True):
@@ -138,7 +139,8 @@ def norms(numbers: pd.DataFrame, _: Context) -> Canvas:
 
 def draw_quantiles(ax: Axes, data: pd.DataFrame, shift: float, guess: str) -> None:
     """Draw the medians by block, with bars between the outer quantiles if there are any."""
-    x, look = data["block"] + 0.19 * shift, dict[str, Any](color=guess_of(guess).colour)
+    x = data["block"] + 0.19 * shift
+    look = dict[str, Any](color=guess_of(guess).colour)
     ax.vlines(x, data["q10"], data["q90"], linewidth=0.9, alpha=0.5, **look)
     ax.plot(x, data["q50"], "o", markersize=2.4, label=f"{guess_of(guess).label} guess", **look)
 
@@ -167,7 +169,8 @@ def accuracies_by_width(context: Context) -> pd.DataFrame:
 def width(numbers: pd.DataFrame, _: Context) -> Canvas:
     figure, ax = style.new(width=style.COLUMN, height=2.4)
     for (target, guess, space), own in numbers.groupby(["target", "guess", "space"], dropna=False, sort=False):
-        own, look = own.sort_values("width"), look_of(target, guess) | {"linestyle": "--" if space == "weight" else "-"}
+        own = own.sort_values("width")
+        look = look_of(target, guess) | {"linestyle": "--" if space == "weight" else "-"}
         if space in SPACES:
             look["label"] += f", {SPACES[space]}"
         spread = own["mean"] - own["low"], own["high"] - own["mean"]
@@ -196,13 +199,15 @@ def error_panels(frames: Frames) -> dict[str, pd.DataFrame]:
     """
     rows = frames.parts("measure", "guess", "of", "count").sort_values("step", kind="stable")
     rows = rows.groupby(["run", "metric", "index"]).tail(1).join(frames.runs["model.width"].rename("width"), on="run")
-    places, guessed = ["run", "of", "index"], rows["guess"].isin(GUESSES)
+    places = ["run", "of", "index"]
+    guessed = rows["guess"].isin(GUESSES)
     sizes = rows[rows["measure"] == "dimension"].set_index(["run", "guess", "index"])["value"].rename("x")
     errors = rows[rows["measure"] == "expected_error"].set_index(places)["value"].rename("error")
     rows = rows[guessed].sort_values(["of", "guess"], ascending=[True, False], kind="stable").join(errors, on=places)
     rows = rows.assign(count=rows["count"].fillna("1").astype(int), space=rows["of"], block=rows["index"])
     rows["chance"] = (1 / np.sqrt(1 + rows["error"] ** 2 / rows["count"])).where(rows["guess"] == "random")
-    main, by = rows[rows["width"] == rows["width"].max()], ["guess", "of", "space", "x"]
+    main = rows[rows["width"] == rows["width"].max()]
+    by = ["guess", "of", "space", "x"]
     cosine = main[main["measure"] == "error_cosine"].assign(x=main["count"])
     cosine["space"] += cosine["guess"].map({"random": "", "local": ", local guess"})
     shown = (main["measure"] + main["guess"]).isin(["relative_errorlocal", "expected_errorrandom"])
@@ -218,7 +223,8 @@ def error_panels(frames: Frames) -> dict[str, pd.DataFrame]:
 
 @drawn_from(lambda context: pd.concat(error_panels(context.frames.completed).values()))
 def estimator_error(numbers: pd.DataFrame, context: Context) -> Canvas:
-    panels, largest = dict(list(numbers.groupby("panel", sort=False))), context.frames.values("model.width")[-1]
+    panels = dict(list(numbers.groupby("panel", sort=False)))
+    largest = context.frames.values("model.width")[-1]
     figure, axes = style.new(1, 3, height=2.3)
     for ax, (panel, data) in zip(axes, panels.items(), strict=True):
         for (space, guess), own in data.groupby(["of", "guess"]):
@@ -373,7 +379,8 @@ def batchnorm_coupling(numbers: pd.DataFrame, _: Context) -> Canvas:
     # curves have different widths, so that identical ones are all visible
     for wide, (case, (name, color)) in zip((3.5, 2.2, 1.0), COUPLING.items(), strict=True):
         for ax, metric in zip(axes, ("per_sample_error", "batch_level_error"), strict=True):
-            own, look = numbers[(numbers["metric"] == metric) & (numbers["case"] == case)], {"color": color}
+            own = numbers[(numbers["metric"] == metric) & (numbers["case"] == case)]
+            look = {"color": color}
             ax.plot(own["block"], own["mean"], linewidth=wide, marker="o", markersize=2 + wide, label=name, **look)
             ax.set(xlabel="block", yscale="log")
     axes[0].set_ylabel("relative error of one pass")

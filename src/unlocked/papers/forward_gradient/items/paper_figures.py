@@ -91,7 +91,8 @@ def losses_over_epochs(numbers: pd.DataFrame, _: Context) -> Canvas:
 
 def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
     """Return the local losses and the cosine over the training, for the first, the middle and the last local block."""
-    frames, history = context.frames, context.frames.history
+    frames = context.frames
+    history = context.frames.history
     if frames.values("space") == [
         "weight"
     ]:  # the mean over a block's tensors replaces the cosine of all of them joined

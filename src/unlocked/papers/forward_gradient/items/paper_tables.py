@@ -17,7 +17,8 @@ from unlocked.vision.data import DATASETS
 from unlocked.vision.networks import NETWORKS
 
 Label = Callable[[Row], str]  # names a cell by one of its settings; empty if the cell does not have it
-VJP, JVP = "vector-Jacobian product", "Jacobian-vector product"
+VJP = "vector-Jacobian product"
+JVP = "Jacobian-vector product"
 
 
 def table_1(_: Context) -> Table:
@@ -96,7 +97,8 @@ def _compare(context: Context) -> pd.DataFrame:
 
 def _describe_runs(context: Context) -> list[str]:
     """Return notes on what in our runs may differ from the paper's: auxiliary nets and learning rates."""
-    frames, runs = context.frames, context.frames.runs
+    frames = context.frames
+    runs = context.frames.runs
     if runs.empty:
         return []
     cells = [(cell, name) for cell in context.cells for name in cell.runs if name in runs.index]

@@ -21,9 +21,14 @@ SYMBOLS = {
     "c G": "estimate, c = <T, G> / <G, G>",
 }
 CHAIN = (  # x position, width and text of the boxes
-    (0.0, 1.2, "images"), (2.0, 1.6, "blocks < j"), (4.2, 1.4, "block j"), (6.6, 1.7, "block j+1"), (8.6, 0.8, "…"),
-    (10.2, 1.6, "block K"), (12.2, 1.2, "loss L"),
-)  # fmt: skip
+    (0.0, 1.2, "images"),
+    (2.0, 1.6, "blocks < j"),
+    (4.2, 1.4, "block j"),
+    (6.6, 1.7, "block j+1"),
+    (8.6, 0.8, "…"),
+    (10.2, 1.6, "block K"),
+    (12.2, 1.2, "loss L"),
+)
 
 
 def figure_1(_: Context) -> Figure:
@@ -40,7 +45,8 @@ def figure_1(_: Context) -> Figure:
 
 def box(ax: Axes, x: float, y: float, text: str, wide: float, color: str = "0.95", edge: str = "0.3") -> None:
     """Draw a rounded box with its centre at (x, y)."""
-    corner, shape = (x - wide / 2, y - 0.32), "round,pad=0,rounding_size=0.08"
+    corner = (x - wide / 2, y - 0.32)
+    shape = "round,pad=0,rounding_size=0.08"
     ax.add_patch(FancyBboxPatch(corner, wide, 0.64, boxstyle=shape, facecolor=color, edgecolor=edge, linewidth=0.8))
     ax.text(x, y, text, ha="center", va="center")
 
@@ -74,7 +80,8 @@ def draw_chain(ax: Axes) -> None:
 
 def draw_projection(ax: Axes) -> None:
     """Draw the target, the guess, and the projection of the target onto the guess."""
-    target, guess = np.array([1.5, 2.1]), np.array([3.0, 0.9])
+    target = np.array([1.5, 2.1])
+    guess = np.array([3.0, 0.9])
     onto = guess * (target @ guess) / (guess @ guess)
     arrow(ax, (0, 0), guess, style.RED)
     arrow(ax, (0, 0), target, style.GREEN)

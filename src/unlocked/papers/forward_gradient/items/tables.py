@@ -48,7 +48,8 @@ def by_method(frames: Frames) -> Frames:
     """
 
     def order(run: Row) -> tuple[Any, ...]:
-        projected, guess = Method(run["target"], run["guess"]).is_projected, guess_order().index(run["guess"])
+        projected = Method(run["target"], run["guess"]).is_projected
+        guess = guess_order().index(run["guess"])
         settings = run.get("space") == "weight", not run.get("averaged"), str(run.get("auxiliary")), run["seed"]
         return projected, run["target"], guess, *settings
 
@@ -108,15 +109,23 @@ def aligned_auxiliary(context: Context) -> Table:
 
 TAXONOMY = (
     ("global", "itself", "backpropagation", "backpropagation"),
-    ("global", "random", "forward gradient, weight perturbation (Baydin et al. 2022)",
-     "forward gradient, activity perturbation (Ren et al. 2022)"),
+    (
+        "global",
+        "random",
+        "forward gradient, weight perturbation (Baydin et al. 2022)",
+        "forward gradient, activity perturbation (Ren et al. 2022)",
+    ),
     ("global", "local", "the paper's", "the paper's (Figure 1)"),
     ("global", "NTK, fixed NTK", "the paper's", "the paper's"),
     ("local", "itself", "decoupled local learning", "decoupled local learning"),
-    ("local", "random", "local losses, weight perturbation (compared in Ren et al. 2022)",
-     "local losses, activity perturbation (Ren et al. 2022)"),
+    (
+        "local",
+        "random",
+        "local losses, weight perturbation (compared in Ren et al. 2022)",
+        "local losses, activity perturbation (Ren et al. 2022)",
+    ),
     ("local", "NTK, fixed NTK", "the paper's", "the paper's"),
-)  # fmt: skip
+)
 
 
 def taxonomy(_: Context) -> Table:
@@ -190,7 +199,8 @@ def hyperparameters(context: Context) -> Table:
             values["schedule"] = f"× {run['optim.step_gamma']:g} every {run['optim.step_every']} % of the run"
         own = pd.isna(run["data.augmentation"])
         values["augmentation"] = "the data set's own" if own else values["augmentation"].replace("_", " and ")
-        data, network = DATASETS[run["data.name"]].title, NETWORKS[run["model.name"]].title
+        data = DATASETS[run["data.name"]].title
+        network = NETWORKS[run["model.name"]].title
         columns[f"{data}, {network}, width {run['model.width']:g}"] = values
     table = pd.DataFrame(columns).rename_axis("setting").reset_index()
     return Table.of_texts(table, numbers=table.melt("setting", var_name="runs", value_name="value"))
