@@ -72,17 +72,21 @@ def _unsupported_python():
 
 def _unsupported_system():
     """Return a message if torch has no wheel for this operating system and processor, else None."""
-    system, machine = platform.system(), platform.machine()
+    system = platform.system()
+    machine = platform.machine()
     libc, version = platform.libc_ver()
     advice = "use a container or conda-forge's torch, see docs/install.md"
     if system == "Darwin" and machine != "arm64":
-        this, advice = "Intel Macs", f"on Apple silicon use a Python for arm64; else {advice}"
+        this = "Intel Macs"
+        advice = f"on Apple silicon use a Python for arm64; else {advice}"
     elif system == "Darwin":
         this = _is_older(platform.mac_ver()[0], OLDEST_MACOS) and f"macOS before {OLDEST_MACOS[0]}"
     elif system != "Linux" or machine not in ("x86_64", "aarch64") or sys.maxsize < 2**32:
-        this, advice = f"{system} on {machine}", "it needs 64-bit Linux on x86_64 or aarch64, or a Mac with arm64"
+        this = f"{system} on {machine}"
+        advice = "it needs 64-bit Linux on x86_64 or aarch64, or a Mac with arm64"
     elif "musl" in f"{libc} {sysconfig.get_config_var('HOST_GNU_TYPE')}":
-        this, advice = "Linux with musl, such as Alpine", "use a container, see docs/install.md"
+        this = "Linux with musl, such as Alpine"
+        advice = "use a container, see docs/install.md"
     else:
         this = libc == "glibc" and _is_older(version, OLDEST_GLIBC) and "glibc before {}.{}".format(*OLDEST_GLIBC)
     return f"the torch of requirements.lock has no wheel for {this}: {advice}" if this else None
@@ -151,16 +155,16 @@ def command(arguments):
         # the order defined in tests/conftest.py.
         return ["pytest", "-n", "logical", "--dist", "loadfile", "--no-loadscope-reorder", *arguments[1:]]
     from unlocked import cli
-    from unlocked.artifact import targets
+    from unlocked.workflow import targets
 
     if targets.is_command(arguments, {action.__name__: options for action, options in cli.COMMANDS.items()}):
         return ["unlocked", *arguments]
     if {"-h", "--help"} & set(arguments):
-        print(f"{__doc__}\n{targets.listed(ROOT)}")
+        print(f"{__doc__}\n{targets.describe_targets(ROOT)}")
         sys.exit()
-    if line := targets.unknown(arguments, ROOT):
+    if line := targets.explain_unknown(arguments, ROOT):
         fail(line)
-    return ["snakemake", *targets.arguments(arguments)]
+    return ["snakemake", *targets.snakemake_arguments(arguments)]
 
 
 def main():
@@ -170,10 +174,10 @@ def main():
     module, *arguments = command(sys.argv[1:])
     make_environment()
     os.chdir(ROOT)
-    from unlocked.artifact import files
+    from unlocked._utils import paths
 
-    files.find_home()
-    if module == "snakemake" and (line := files.closed(arguments)):
+    paths.find_home()
+    if module == "snakemake" and (line := paths.unwritable_message(arguments)):
         fail(line)
     # so that the environment's snakemake, wandb and unlocked are found first
     os.environ["PATH"] = f"{PYTHON.parent}{os.pathsep}{os.environ.get('PATH', '')}"

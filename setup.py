@@ -7,14 +7,24 @@ from setuptools import setup
 from setuptools.command.build_py import build_py
 
 CARRIED = (
-    "Snakefile", "README.md", "environment.yml", "requirements.lock", "benchmarks/*.py", "configs/**/*", "docs/*",
-    "paper_figures/SHA256SUMS", "paper_figures/reduced/**/*", "paper_figures/photographs/**/*", "profiles/**/*",
-    "paper_figures/retrained/*", "workflow/**/*",
-)  # fmt: skip
+    "Snakefile",
+    "README.md",
+    "environment.yml",
+    "requirements.lock",
+    "benchmarks/*.py",
+    "configs/**/*",
+    "docs/*",
+    "paper_figures/SHA256SUMS",
+    "paper_figures/reduced/**/*",
+    "paper_figures/photographs/**/*",
+    "profiles/**/*",
+    "paper_figures/retrained/*",
+    "workflow/**/*",
+)
 
 
 class BuildWithFiles(build_py):
-    """Build step that adds the files `CARRIED`, which `unlocked.artifact.files` then finds in the installed package.
+    """Build step that adds the files `CARRIED`, which `unlocked._utils.paths` then finds in the installed package.
 
     An editable installation does not need them, because it reads the files of the checkout.
     """

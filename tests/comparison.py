@@ -9,10 +9,11 @@ from typing import Any
 import pandas as pd
 import pytest
 
-from unlocked.artifact import folders, loop, record, train
-from unlocked.artifact.record import Record
 from unlocked.errors import Interrupted
 from unlocked.papers.run import Run
+from unlocked.store import integrity, record
+from unlocked.store.record import Record
+from unlocked.training import loop, runner
 
 
 class StopAfter:
@@ -29,8 +30,8 @@ class StopAfter:
 
 def train_here(run: Run, results: Path, data: Any, stop: Any = None) -> Record:
     """Train a run on data that is already loaded, and return its record."""
-    train.train_one(run, results, data, (), stop)
-    return record.load(record.folder_of(results, run))
+    runner.train_one(run, results, data, (), stop)
+    return record.load(integrity.folder_of(results, run))
 
 
 def of_other_code(folder: Path) -> None:
@@ -38,19 +39,19 @@ def of_other_code(folder: Path) -> None:
     path = folder / "summary.json"
     summary = json.loads(path.read_text())
     summary["provenance"]["code"] = "older"
-    path.write_text(json.dumps(folders.sealed(summary, folder)))
+    path.write_text(json.dumps(integrity.seal_summary(summary, folder)))
 
 
 def assert_survives_stops(run: Run, data: Any, folder: Path, stops: int = 2) -> None:
     """Check that a run that is stopped between evaluations and continued leaves the record of an uninterrupted run."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(loop, "STEPS_PER_LOOK", 1)
+        patch.setattr(loop, "STEPS_PER_CHECK", 1)
         for _ in range(stops):
             with pytest.raises(Interrupted):
                 train_here(run, folder / "stopped", data, StopAfter(1))
     continued, whole = (train_here(run, folder / place, data) for place in ("stopped", "whole"))
     assert continued.summary["provenance"]["resumed"] == stops
-    assert not record.partial(continued.folder).exists()
+    assert not record.partial_folder(continued.folder).exists()
     assert_same_record(continued, whole)
 
 

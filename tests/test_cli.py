@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 
 from unlocked import cli
-from unlocked.artifact import record, settings_docs
-from unlocked.artifact.config import ROOT
-from unlocked.artifact.plan import Plan
+from unlocked._utils.units import human_time
 from unlocked.papers import PAPERS
+from unlocked.planning.config import ROOT
+from unlocked.planning.plan import Plan
 from unlocked.settings import names
-from unlocked.units import human_time
+from unlocked.store import integrity, record
+from unlocked.workflow import settings_docs
 
 FEW = ["--set", "seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=1"]
 
@@ -81,7 +82,7 @@ def test_a_records_config_reproduces_the_record(
     command = ["train", *[str(first.folder / "config.yaml")] * 2, "--results", str(tmp_path / "again")]
     assert cli.main(command) == 0
     assert capsys.readouterr().out.splitlines()[-1].startswith("1 of ")
-    second = record.load(record.folder_of(tmp_path / "again", first.run))
+    second = record.load(integrity.folder_of(tmp_path / "again", first.run))
     for key in ("metrics", "counts", "config_hash", "run_id"):
         assert first.summary[key] == second.summary[key]
     assert (first.history["value"].to_numpy() == second.history["value"].to_numpy()).all()
@@ -92,7 +93,7 @@ def test_a_records_config_reproduces_the_record(
 def test_how_a_file_of_a_run_is_executed_is_an_option() -> None:
     """`--runtime` applies to config files as it does to runs of the plan, and overrides what the file says."""
     parsed = cli.parser().parse_args(["train", str(ROOT / "workflow/sweeps/run.yaml"), "--runtime", "threads=2"])
-    assert [run.runtime.threads for run in cli.wanted_runs(parsed)[0]] == [2]
+    assert [run.runtime.threads for run in cli.select_runs(parsed)[0]] == [2]
 
 
 def test_a_list_of_runs_that_an_earlier_version_wrote(tiny_run: Any, tmp_path: Path) -> None:
@@ -101,7 +102,7 @@ def test_a_list_of_runs_that_an_earlier_version_wrote(tiny_run: Any, tmp_path: P
     path = tmp_path / "list.json"
     path.write_text(json.dumps({"runs": [{"settings": run.settings(), "items": ["acid_figure_1"]} for run in runs]}))
     for chosen, more in ((runs, []), (runs[1:], ["--runs", runs[1].id])):
-        found = cli.wanted_runs(cli.parser().parse_args(["train", "--list", str(path), *more]))
+        found = cli.select_runs(cli.parser().parse_args(["train", "--list", str(path), *more]))
         assert found == (chosen, {run.id: ["acid_figure_1"] for run in chosen})
 
 
@@ -117,7 +118,8 @@ def test_data_describes_what_it_found(tmp_path: Path, capsys: pytest.CaptureFixt
 
 def test_as_a_program(start_command: Callable) -> None:
     """`python -m unlocked` exits with 2 and a one-line error, or with 0 and valid JSON."""
-    bad, good = start_command("plan", "--scale", "huge"), start_command("plan", "--paper", "acid", "--json")
+    bad = start_command("plan", "--scale", "huge")
+    good = start_command("plan", "--paper", "acid", "--json")
     assert len(bad.communicate(timeout=60)[1].strip().splitlines()) == 1
     described = json.loads(good.communicate(timeout=60)[0])
     assert described["total"]["runs"] == len(described["runs"]) > 10
@@ -135,15 +137,15 @@ def test_human_time(seconds: float, text: str) -> None:
 
 def test_the_page_of_settings_is_current() -> None:
     """`docs/settings.md` matches the code. After a change of settings, `unlocked settings --write` updates it."""
-    assert settings_docs.PAGE.read_text() == settings_docs.page()
+    assert settings_docs.PAGE.read_text() == settings_docs.render_page()
 
 
 def test_every_setting_is_documented() -> None:
     """The page lists every kind of run and all its settings, with type, default, range and meaning."""
-    page = settings_docs.page()
+    page = settings_docs.render_page()
     for kind in (kind for paper in PAPERS.values() for kind in paper.kinds):
         assert f"`{kind.__name__}`" in page
-        for name, spec in [*settings_docs.free(kind), *names(type(kind().runtime))]:
+        for name, spec in [*settings_docs.free_settings(kind), *names(type(kind().runtime))]:
             assert f"| `{name}` |" in page
             assert spec.rule.says, name
     assert "| `rate` | number | `1.0` | above 0, at most 1e+06 |" in page

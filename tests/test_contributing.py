@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact.config import ROOT
+from unlocked.planning.config import ROOT
 from unlocked.vision.networks import IN_BLOCKS
 
 ADDED = {
@@ -56,14 +56,14 @@ def stripes(_root, _download, _verify):
     images = images.astype(np.uint8)
     return (images[:256], labels[:256]), (images[256:], labels[256:]), "made here"
 ''',
-    "src/unlocked/papers/acid/figures.py": '''
+    "src/unlocked/papers/acid/items/figures.py": '''
 
 def wheels(context: Context) -> Figure:
     """Training loss on the wheel."""
     figure, axis = style.new(1, 1)
     return Figure(figure, draw(context.frames, [(axis, "train_loss", "epoch")], ["method", "rate"], at_rate))
 ''',
-    "src/unlocked/papers/forward_gradient/tables.py": '''
+    "src/unlocked/papers/forward_gradient/items/tables.py": '''
 
 def halves(context: Context) -> Table:
     """Accuracy by target and guess."""
@@ -75,7 +75,7 @@ wheels:
   kind: figure
   title: training loss on a wheel
   caption: Gradient times are uniform.
-  build: unlocked.papers.acid.figures.wheels
+  build: unlocked.papers.acid.items.figures.wheels
   needs:
     - grid: &wheel
         { method: [acid, baseline], graph: wheel, workers: 6, rate: 1.0, clock.law: uniform, data.name: stripes,
@@ -86,7 +86,7 @@ halves:
   kind: table
   title: halfway between two targets
   caption: With the sign of the local guess.
-  build: unlocked.papers.forward_gradient.tables.halves
+  build: unlocked.papers.forward_gradient.items.tables.halves
   needs:
     - grid:
         { target: [halfway, global], guess: sign_local, auxiliary: means, data.name: stripes, model.width: 0.0625,
@@ -111,7 +111,7 @@ C1:
       arguments: { measure: test_accuracy, of: { method: acid }, to: { method: baseline } }
       above: 0.0
 """,
-    "src/unlocked/report/statistics.py": '''
+    "src/unlocked/analysis/statistics.py": '''
 
 @statistic()
 def total(evidence: Evidence, *, measure: str, of: Settings, to: Settings) -> float:
@@ -131,14 +131,17 @@ AUXILIARY = """    elif name == "means":
 """
 COSTS = "".join(f'        "{net}": Law(last=1400),\n' for net in IN_BLOCKS)
 PUT = [  # file, existing text, text to insert before it
-    ("papers/acid/settings.py", "    batch_norm: str = setting(",
-     '    patience: float = setting(1.0, "what nobody needs", above=0)\n'),
+    (
+        "papers/acid/settings.py",
+        "    batch_norm: str = setting(",
+        '    patience: float = setting(1.0, "what nobody needs", above=0)\n',
+    ),
     ("vision/models.py", "MODELS: dict[", MODEL),
     ("vision/models.py", '    "resnet18": partial(', '    "logistic": _logistic,\n'),
     ("vision/networks.py", '    "resnet18": Network(', COST),
-    ("vision/auxiliary.py", '    else:\n        net = _cnn(', AUXILIARY),
+    ("vision/auxiliary.py", "    else:\n        net = _cnn(", AUXILIARY),
     ("vision/networks.py", '    "copy": {\n', f'    "means": {{\n{COSTS}    }},\n'),
-]  # fmt: skip
+]
 
 
 @pytest.fixture(scope="module")
@@ -205,9 +208,9 @@ def test_the_new_setting_is_documented_and_refused_like_any_other(copy: Path) ->
         ("forward_gradient.guesses", '\nregister(Guess("local", "again", "#000000", "head"))\n', "another guess"),
         ("forward_gradient.guesses", '\nregister(Guess("hue", "hue", "red", "head"))\n', "colour"),
         ("forward_gradient.targets", '\nregister(Target("Far", "far", "#000000", ""))\n', "lower-case"),
-        ("report.statistics", '\n@statistic()\ndef mute(evidence):\n    return 1.0\n', "docstring"),
+        ("report.statistics", "\n@statistic()\ndef mute(evidence):\n    return 1.0\n", "docstring"),
     ],
-)  # fmt: skip
+)
 def test_what_is_registered_wrongly_is_refused_when_it_is_registered(name: str, text: str, says: str) -> None:
     module = importlib.import_module(f"unlocked.{name}")
     with pytest.raises(ValueError, match=says) as error:

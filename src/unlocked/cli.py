@@ -8,24 +8,36 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import subprocess
+import sys
+import traceback
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from unlocked import __version__
-from unlocked.artifact import files
-from unlocked.artifact.outcome import outcome
-from unlocked.errors import DataError, SettingError, choose
-from unlocked.units import human_time
+from unlocked._utils import paths
+from unlocked._utils.units import human_time
+from unlocked.errors import (
+    DataError,
+    Interrupted,
+    MachineError,
+    SettingError,
+    StorageError,
+    choose,
+    named,
+    storage_error,
+)
 
 if TYPE_CHECKING:
-    from unlocked.artifact.plan import Plan
     from unlocked.papers.run import Run
+    from unlocked.planning.plan import Plan
     from unlocked.report.sources import Sources
 
 Action = Callable[[argparse.Namespace], int | None]  # a command; returns an exit code, or None for 0
+PLAIN = (SettingError, DataError, MachineError, StorageError)  # errors whose messages say what to do
 MANY: dict[str, Any] = {"nargs": "*", "action": "extend"}
 PAIRS = {**MANY, "default": [], "metavar": "KEY=VALUE"}
 FLAG = {"action": "store_true"}
@@ -76,10 +88,10 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
 
 
 def read_plan(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Plan:
-    from unlocked.artifact.config import from_dotlist
-    from unlocked.artifact.plan import planned
+    from unlocked.planning.config import from_dotlist
+    from unlocked.planning.plan import get_plan
 
-    return planned(arguments.scale, arguments.set, from_dotlist(arguments.runtime), only)
+    return get_plan(arguments.scale, arguments.set, from_dotlist(arguments.runtime), only)
 
 
 def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Sources:
@@ -91,14 +103,14 @@ def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = Non
 def note_kept(sources: Sources, path: Path) -> bool:
     """Return whether `path`, a file of earlier results, exists. If so, print that it is used instead of run records."""
     if path.is_file():
-        from unlocked.console import say
+        from unlocked._utils.console import say
         from unlocked.report.sources import origin
 
         say(f"no recorded runs in {sources.results}; using {path} ({origin(path)}, {len(sources.runs.runs)} runs)")
     return path.is_file()
 
 
-def write(path: Path | None, text: str) -> None:
+def write_output(path: Path | None, text: str) -> None:
     if path is not None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
@@ -123,19 +135,20 @@ def plan(arguments: argparse.Namespace) -> None:
     for run in described["runs"]:
         cost = f"{run['gradients']:>9} gradients {human_time(run['seconds']):>8} {run['memory_mb']:>7} MB"
         print(f"  {run['id']:<60} {cost}")
-    total, on_gpu = described["total"], any(text.startswith("device=cuda") for text in arguments.runtime)
+    total = described["total"]
+    on_gpu = any(text.startswith("device=cuda") for text in arguments.runtime)
     cost = f"about {human_time(total['seconds'])} on one {'GPU' if on_gpu else 'core'} (to a factor of two)"
     print(f"{total['items']} items, {total['runs']} runs, {total['gradients']} gradients, {cost}")
 
 
 def tell_stale(plan: Plan, commit: str, same_results: bool) -> None:
     """Print the runs to train again after code changes since a commit, or record that their results are identical."""
-    from unlocked.artifact import stale
+    from unlocked.fingerprint import diff
 
-    found = stale.since(commit, plan.runs)
+    found = diff.find_stale(commit, plan.runs)
     print(*found.lines(plan.scale.name, len(plan.runs)), sep="\n")
     if same_results and found.runs:
-        stale.declare_same(found)
+        diff.declare_same(found)
         print("noted in same_results.json: the changed code gives the same results, so no run is trained again")
 
 
@@ -148,19 +161,19 @@ def data(arguments: argparse.Namespace) -> None:
         sizes = {"train": len(read.train), "test": len(read.test), "classes": read.classes, "pixels": read.size}
         own = {"class_names": read.class_names, "note": read.copies} if read.class_names else {}
         facts = {"name": name, "source": read.source, "checksum": read.checksum, **sizes, **own}
-        write(arguments.out, f"{json.dumps(facts, indent=1)}\n")
+        write_output(arguments.out, f"{json.dumps(facts, indent=1)}\n")
         text = json.dumps(facts, indent=1, ensure_ascii=False)
         print(text.encode(errors="backslashreplace").decode())  # names of files need not be valid Unicode
 
 
-def wanted_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, list[str]]]:
+def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, list[str]]]:
     """Return the runs that `train` has to train, and the items that need each run, keyed by run id."""
     if arguments.configs:
-        from unlocked.artifact.config import run_from_file
+        from unlocked.planning.config import run_from_file
 
         return [run_from_file(path, arguments.change, arguments.runtime) for path in arguments.configs], {}
     if arguments.list:
-        from unlocked.artifact.lists import read_list
+        from unlocked._compat.run_lists import read_list
 
         listed = [(run, items) for run, items in read_list(arguments.list) if run.id in (arguments.runs or [run.id])]
         return [run for run, _ in listed], {run.id: items for run, items in listed}
@@ -174,35 +187,35 @@ def wanted_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
 
 def train(arguments: argparse.Namespace) -> None:
     """Train runs described in config files, or runs of the plan."""
-    runs, items = wanted_runs(arguments)
-    from unlocked import places
-    from unlocked.artifact.train import train
+    runs, items = select_runs(arguments)
+    from unlocked import launcher
+    from unlocked.training.runner import train
 
     done = train(runs, arguments.results, items, arguments.again)
-    if (here := places.place()) is not None and here.rank:
+    if (here := launcher.set_rank_variables()) is not None and here.rank:
         return  # only rank 0 reports
     print(f"{len(done)} of {len(runs)} runs trained, {len(runs) - len(done)} already there")
     if arguments.index is not None:
-        from unlocked.artifact.lists import index_text
+        from unlocked._compat.run_lists import index_text
 
-        write(arguments.index, index_text(runs, arguments.results))
+        write_output(arguments.index, index_text(runs, arguments.results))
 
 
 def reproduce(arguments: argparse.Namespace) -> None:
     """Build tables and figures, e.g. acid_figure_1, training what they need. `reproduce --help` lists them."""
-    from unlocked.artifact import targets
+    from unlocked.workflow import targets
 
-    targets.build(arguments.words, files.ROOT)
+    targets.build(arguments.words, paths.ROOT)
 
 
 def item(arguments: argparse.Namespace) -> int:
     """Create figures and tables from run records."""
     if arguments.serve is not None:
-        from unlocked.artifact import warm
+        from unlocked.workflow import fork_server
 
-        return warm.serve(arguments.serve, main)
+        return fork_server.serve(arguments.serve, main)
     plan = read_plan(arguments, arguments.names)
-    return max(outcome(partial(draw_one, plan, name), arguments) for name in arguments.names)
+    return max(run_command(partial(draw_one, plan, name), arguments) for name in arguments.names)
 
 
 def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
@@ -210,7 +223,7 @@ def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     if plan.only_shipped:
         from unlocked.report.redraw import build
     else:
-        from unlocked.artifact.build import build
+        from unlocked.report.build import build
     try:
         print(*build(plan.item(name), plan, arguments.results, arguments.figures), sep="\n")
     except Exception as error:
@@ -220,20 +233,20 @@ def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
 
 def runs(arguments: argparse.Namespace) -> None:
     """Write a table of a scale's finished runs, compare them with an earlier table, or restore the shipped runs."""
-    from unlocked.report import runs
+    from unlocked.report import runs_table
 
     sources = read_sources(arguments)
     if arguments.restore:
-        print(runs.restore(sources, arguments.restore))
+        print(runs_table.restore(sources, arguments.restore))
     elif arguments.against:
-        print(runs.compare(runs.table(sources), arguments.against, sources.records))
+        print(runs_table.compare(runs_table.table(sources), arguments.against, sources.records))
     else:
-        print(runs.write(sources, arguments.out or arguments.figures / sources.plan.scale.name / "runs.csv"))
+        print(runs_table.write(sources, arguments.out or arguments.figures / sources.plan.scale.name / "runs.csv"))
 
 
 def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
     """Print how many seeds each claim needs, estimated from all recorded seeds, including the learning-rate sweep's."""
-    from unlocked.report import power
+    from unlocked.analysis import power
 
     head = plan.scale.head
     if head.pilot_seeds:
@@ -245,7 +258,7 @@ def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
 
 def claims(arguments: argparse.Namespace) -> None:
     """Judge the papers' claims by the recorded runs, or show the stored verdicts if there are none."""
-    from unlocked.report import claims
+    from unlocked.analysis import claims
 
     sources = read_sources(arguments, ["claims_verdicts"])
     if arguments.power:
@@ -259,41 +272,42 @@ def claims(arguments: argparse.Namespace) -> None:
 
 def pilot(arguments: argparse.Namespace) -> None:
     """Choose learning rates from the finished runs of the learning-rate sweep; writes configs/pilot/SCALE.yaml."""
-    from unlocked.report import pilot
+    from unlocked.analysis import lr_selection
 
     sources = read_sources(arguments)
-    print(*pilot.write(sources.plan, sources.frames), sep="\n")
+    print(*lr_selection.write(sources.plan, sources.frames), sep="\n")
 
 
 def report(arguments: argparse.Namespace) -> None:
     """Write the HTML report or the W&B reports."""
-    from unlocked.report import mirrors, page, wandb
+    from unlocked.report import html
+    from unlocked.tracking import reports, sync
 
     if not arguments.wandb and (arguments.upload or arguments.dry_run):
         raise SettingError("--upload" if arguments.upload else "--dry-run", True, "is for the W&B reports: add --wandb")
     sources = read_sources(arguments)
     if not arguments.wandb:
-        print(page.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
+        print(html.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
     elif arguments.dry_run:
-        print(f"would upload {wandb.listing(sources, wandb.destination(sources))}")
+        print(f"would upload {reports.listing(sources, reports.destination(sources))}")
     else:
-        mirrors.make(sources)
-        print(*wandb.write(sources), sep="\n")
-        for address in wandb.upload(sources) if arguments.upload else ():
+        sync.create_missing_runs(sources)
+        print(*reports.write(sources), sep="\n")
+        for address in reports.upload(sources) if arguments.upload else ():
             print(address)
 
 
 def browse(arguments: argparse.Namespace) -> None:
     """Collect links to a scale's W&B runs in one folder, to view them in the terminal with `wandb leet`."""
-    from unlocked.report import mirrors
+    from unlocked.tracking import sync
 
-    folder = mirrors.browse(read_sources(arguments))
+    folder = sync.browse(read_sources(arguments))
     print(f"{len([*folder.glob('[!.]*')])} runs in {folder}; curves in the terminal: wandb leet {folder}")
 
 
 def bench(arguments: argparse.Namespace) -> int:
     """Measure the speed of this code relative to a baseline: gossip, processes or forward_gradient."""
-    from unlocked.bench import command
+    from unlocked._compat.bench import command
 
     return subprocess.call([*command(arguments.name, arguments.turns, arguments.width), *["--json"] * arguments.json])
 
@@ -311,9 +325,9 @@ def costs(arguments: argparse.Namespace) -> None:
 
 def doctor(arguments: argparse.Namespace) -> None:
     """Show what this machine can run, what is missing, and how long each scale would take here."""
-    from unlocked.artifact import doctor
+    from unlocked.workflow import doctor
 
-    found = doctor.examined(arguments.root, arguments.results)
+    found = doctor.build_report(arguments.root, arguments.results)
     print(json.dumps(found, indent=1) if arguments.json else doctor.as_text(found))
 
 
@@ -330,11 +344,11 @@ def docs(arguments: argparse.Namespace) -> None:
 
 def settings(arguments: argparse.Namespace) -> None:
     """List all settings."""
-    from unlocked.artifact import settings_docs
     from unlocked.items.output import write_text
+    from unlocked.workflow import settings_docs
 
-    page = settings_docs.page()
-    print(write_text(files.own(settings_docs.PAGE), page) if arguments.write else page)
+    page = settings_docs.render_page()
+    print(write_text(paths.writable_path(settings_docs.PAGE), page) if arguments.write else page)
 
 
 PLANNED = "--scale --set --runtime"
@@ -367,7 +381,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
 COMMANDS: dict[Action, str] = {action: options for group in GROUPS.values() for action, options in group.items()}
 
 
-def listed() -> str:
+def list_commands() -> str:
     """Return the list of commands for `--help`."""
     lines = []
     for title, group in GROUPS.items():
@@ -376,7 +390,7 @@ def listed() -> str:
 
 
 def parser() -> argparse.ArgumentParser:
-    about = f"From config to figure, in one step or step by step.\n{listed()}"
+    about = f"From config to figure, in one step or step by step.\n{list_commands()}"
     raw = argparse.RawDescriptionHelpFormatter
     top = argparse.ArgumentParser(prog="unlocked", description=about, formatter_class=raw, usage="unlocked COMMAND ...")
     top.add_argument("--version", action="version", version=f"unlocked {__version__}")
@@ -391,14 +405,46 @@ def parser() -> argparse.ArgumentParser:
     return top
 
 
+def run_command(action: Callable[[argparse.Namespace], int | None], parsed: argparse.Namespace) -> int:
+    """Run a command and return its exit code.
+
+    An error that the user can fix is printed as one line. A command stopped by a signal returns 128 plus the signal's
+    number, as shells expect.
+    """
+    try:
+        return action(parsed) or 0
+    except KeyboardInterrupt:
+        return 130
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return 1
+    except Exception as error:
+        code, line = format_error(error, parsed)
+        print(f"unlocked: {': '.join([*getattr(error, '__notes__', ()), line])}", file=sys.stderr)
+        return code
+
+
+def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str]:
+    """Return the exit code and the message for an error. The traceback of an unexpected error is printed first."""
+    if isinstance(error, Interrupted):
+        return 128 + error.number, f"{error}; a checkpoint is kept and the next call continues"
+    place = next(filter(None, (getattr(parsed, name, None) for name in ("index", "out", "figures"))), Path.cwd())
+    if line := paths.install_hint(error) or str(
+        (error if isinstance(error, PLAIN) else storage_error(error, place)) or ""
+    ):
+        return 2, line
+    traceback.print_exc()
+    return 1, named(error)
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
     if arguments is None:  # called as a program
-        files.use_utf8()
+        paths.use_utf8()
     parsed = parser().parse_args(arguments)
-    files.find_home()
+    paths.find_home()
     if arguments is None and parsed.action is train:  # a program that calls `main` keeps its allocator as it is
-        from unlocked.artifact import allocator
+        from unlocked.training import allocator
 
         allocator.keep_freed_memory()
-    return outcome(parsed.action, parsed)
+    return run_command(parsed.action, parsed)

@@ -16,7 +16,7 @@ from torch import nn
 from unlocked.errors import SettingError
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.distributed import parameters
-from unlocked.gossip.distributed.parameters import Worker
+from unlocked.gossip.distributed.parameters import ModelVectors
 from unlocked.gossip.distributed.steps import module_of
 from unlocked.gossip.momentum import Constants
 
@@ -95,10 +95,12 @@ def test_alone_all_is_as_without_gossip(kind: str) -> None:
 def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
     """x and x̃ move by the same amount as the model, also if an averaging has changed x in the meantime."""
     model = network()
-    worker = Worker([*model.parameters()], constants)
+    worker = ModelVectors([*model.parameters()], constants)
     sent = worker.x.clone()
     worker.average(sent, sent + 0.5)
-    x, x_tilde, before = worker.x.clone(), worker.x_tilde.clone(), flat(model)
+    x = worker.x.clone()
+    x_tilde = worker.x_tilde.clone()
+    before = flat(model)
     CHANGES[kind](model)
     moved = flat(model) - before
     worker.step(worker.touched())
@@ -119,7 +121,7 @@ def test_long_vectors_give_the_same_bits(monkeypatch: pytest.MonkeyPatch, shared
         torch.manual_seed(0)
         weights = [torch.randn(3, 5).t(), torch.empty(0), torch.randn(()), torch.randn(4, 6)]
         weights += [weights[0].t()] * shared
-        worker = Worker(weights, ACID)
+        worker = ModelVectors(weights, ACID)
         assert bool(worker._flats()) == (cached == 7 and not shared)
         for span in (slice(10, 20), slice(30, len(worker.x))):
             worker.shift(span, *torch.randn(2, span.stop - span.start))
@@ -137,7 +139,7 @@ def test_replaced_weights_are_an_era(monkeypatch: pytest.MonkeyPatch) -> None:
     A loop that changes its model at every step begins only one.
     """
     model = network()
-    worker = Worker([*model.parameters()], ACID)
+    worker = ModelVectors([*model.parameters()], ACID)
     eras = []
     for change in ("nothing", "clipped", "clipped", "a checkpoint", "nothing", "a checkpoint"):
         CHANGES[change](model)
@@ -154,12 +156,14 @@ def test_a_diverged_worker_spoils_nobody_and_can_start_anew() -> None:
 
     After the worker has loaded a checkpoint, its x and x̃ are exactly the checkpoint's weights.
     """
-    model, good = network(), network().state_dict()
-    worker = Worker([*model.parameters()], ACID)
-    peer = Worker([*network().parameters()], ACID)
+    model = network()
+    good = network().state_dict()
+    worker = ModelVectors([*model.parameters()], ACID)
+    peer = ModelVectors([*network().parameters()], ACID)
     model[0].weight.detach().fill_(math.nan)
     worker.step()
-    sent, back = worker.x.clone(), torch.empty_like(worker.x)
+    sent = worker.x.clone()
+    back = torch.empty_like(worker.x)
     peer.answer(sent, back)
     worker.average(sent, back)
     assert peer.x.isfinite().all()
@@ -189,7 +193,8 @@ LOOPS: dict[str, Callable[[Any, AsyncGossip], Any]] = {
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_step_is_one_step(loop: str) -> None:
     """Each step counts once, whether it is made by the optimiser, by `gossip.step` or by a call of both."""
-    model, like = network(), network()
+    model = network()
+    like = network()
     optimizer, plain = (torch.optim.Adam(m.parameters(), lr=0.01) for m in (model, like))
     with AsyncGossip(model, optimizer) as gossip:
         for number in range(5):
@@ -274,8 +279,9 @@ def test_new_parameters_are_followed(kind: str) -> None:
 
 
 def test_growing_keeps_the_vectors() -> None:
-    old, new = torch.ones(2), torch.full((1,), 5.0)
-    worker = Worker([old], ACID)
+    old = torch.ones(2)
+    new = torch.full((1,), 5.0)
+    worker = ModelVectors([old], ACID)
     worker.average(torch.zeros(2), torch.ones(2))
     worker.grow([new, old])
     assert (worker.x.tolist(), worker.x_tilde.tolist()) == ([5.0, 1.5, 1.5], [5.0, 2.0, 2.0])
@@ -363,7 +369,8 @@ def test_a_part_is_saved_in_its_own_size() -> None:
 
 def test_what_was_stored() -> None:
     """A state of the first format, which has no version, can be loaded; one of a later release is refused."""
-    model, stored = network(), network()
+    model = network()
+    stored = network()
     loaded(stored)
     counts = {"steps": 7, "timed": 6, "seconds": 0.6, "owed": 1}
     state = {
@@ -406,7 +413,8 @@ def test_a_workers_own_statistics_come_back() -> None:
 
 
 def test_a_logger_gets_numbers() -> None:
-    model, heard = network(), []
+    model = network()
+    heard = []
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     with AsyncGossip(model, optimizer, log=heard.append, log_every=2):
         for _ in range(5):
@@ -421,7 +429,8 @@ def test_an_outer_optimiser_moves_x() -> None:
 
     Saving and loading a state in between changes nothing.
     """
-    model, like = network(), network()
+    model = network()
+    like = network()
     optimizer, plain = (torch.optim.SGD(m.parameters(), lr=0.1) for m in (model, like))
     lead = nn.Parameter(flat(like))
     options = {"lr": 0.7, "momentum": 0.9, "nesterov": True}

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from unlocked.artifact import config, formats, published
-from unlocked.artifact.plan import Plan
 from unlocked.errors import DataError
 from unlocked.papers.acid.cluster import CLUSTER
+from unlocked.planning import config, migrations, published
+from unlocked.planning.plan import Plan
 from unlocked.report.sources import FIGURES, read_runs
 from unlocked.settings import flatten
 
 NUMBERED = [*(f"acid_figure_{k}" for k in range(1, 8)), *(f"acid_table_{k}" for k in range(1, 7))]
-RENAMED = [f"acid_{name}" for name in formats.RENUMBERED["acid"].values()]
+RENAMED = [f"acid_{name}" for name in migrations.RENUMBERED["acid"].values()]
 STORED = Path(__file__).parents[1] / "stored" / "f06cba4" / "scales"
 EVERY_RUN = {
     "optim.lr": 0.1,
@@ -97,7 +97,8 @@ def test_our_studies_keep_the_clocks_of_the_theory():
 
 @pytest.mark.parametrize("scale", ["reduced", "photographs"])
 def test_the_papers_items_are_shipped_with_their_runs(scale):
-    plan, shipped = plan_of(scale), {*read_runs(FIGURES / scale / "runs.csv").index}
+    plan = plan_of(scale)
+    shipped = {*read_runs(FIGURES / scale / "runs.csv").index}
     for item in map(plan.item, NUMBERED):
         assert shipped.issuperset(item.runs), item.name
         assert f'"title": "{item.title}"' in item.stem(FIGURES, scale).with_suffix(".json").read_text(encoding="utf-8")
@@ -167,4 +168,4 @@ def test_added_values_go_to_the_table_with_their_labels(tmp_path, monkeypatch):
     lines = [",".join(published.COLUMNS), *(f"{place},1,,a source,yes" for place in tables)]
     (tmp_path / "acid.csv").write_text("\n".join(lines), encoding="utf-8")
     monkeypatch.setattr(published, "FOLDER", tmp_path)
-    assert [value["item"] for value in published.of_paper("acid")] == list(tables.values())
+    assert [value["item"] for value in published.read_user_values("acid")] == list(tables.values())

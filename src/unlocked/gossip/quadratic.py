@@ -8,12 +8,12 @@ from torch import Tensor
 
 from unlocked import seeding
 from unlocked.gossip.stationary import CURVATURES
-from unlocked.gossip.workers import Source
+from unlocked.gossip.workers import GradientSource
 
 BLOCK = 128  # steps for which noise is drawn at once
 
 
-class Quadratic(Source):
+class Quadratic(GradientSource):
     """Gradients of a quadratic loss that can have a different optimum for each worker, in float64.
 
     Worker i minimises `1/2 sum_k a_k (x_k - b_ik)^2` from gradients `a (x - b_i) + noise`. The curvatures `a` are
@@ -25,7 +25,9 @@ class Quadratic(Source):
     def __init__(
         self, workers: int, dimension: int, *, seed: int, noise: float = 1.0, heterogeneous: bool = False
     ) -> None:
-        self.seed, self.noise, self.dimension = seed, noise, dimension
+        self.seed = seed
+        self.noise = noise
+        self.dimension = dimension
         self.a = torch.linspace(*CURVATURES, dimension, dtype=torch.float64)
         self.b = torch.zeros(workers, dimension, dtype=torch.float64)
         if heterogeneous:

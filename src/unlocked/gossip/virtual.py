@@ -20,13 +20,13 @@ from unlocked.gossip.distributed.ledger import wide
 from unlocked.gossip.distributed.start import check_numbers, network, plain
 from unlocked.gossip.momentum import Constants, average_, mix_
 from unlocked.gossip.simulator import Engine, consensus
-from unlocked.gossip.workers import Source
+from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd
 
 Losses = Callable[[Tensor, Tensor], Tensor]  # (parameters (k, d), worker numbers (k,)) -> losses (k,)
 
 
-class Own(Source):
+class Own(GradientSource):
     """Gradients of a custom function that returns the losses of several workers at once."""
 
     def __init__(self, losses: Losses) -> None:
@@ -122,13 +122,15 @@ def simulate(
         raise SettingError("start", tuple(start.shape), "must have a row for each of at least two workers")
     if not (isinstance(transfer, Real) and 0 <= transfer < math.inf):
         raise SettingError("transfer", transfer, "must be a number of gradient times, at least 0")
-    (workers, length), bits = start.shape, bits_of(compression)
+    (workers, length) = start.shape
+    bits = bits_of(compression)
     built, _ = network(plain(graph), workers, rate, False, strength, seed)
     rate = achieved(built, rate, transfer * (size_of(length, bits) / start[0].nbytes if bits else 1))
     _, usual = network(plain(graph), workers, rate, momentum, strength, seed)
     events = schedule.poisson(built, rate, workers * steps, seed)
     rates = [lr] * int(events.gradients_per_worker().max())
-    sgd, source = Sgd(0.0, torch.zeros_like(start[0]), rates), Own(loss)
+    sgd = Sgd(0.0, torch.zeros_like(start[0]), rates)
+    source = Own(loss)
     kind: Callable[..., Engine] = partial(Compressed, graph=built, bits=bits) if bits else Engine
     engine = kind(start.clone(), constants or usual, sgd, dynamics="exact", batched=True, read_at_start=False)
     distances = []

@@ -15,20 +15,21 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked.artifact import files
-from unlocked.artifact.plan import Plan
-from unlocked.artifact.record import Record, frames
+from unlocked._utils import paths
+from unlocked._utils.units import plural
+from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture
-from unlocked.papers.acid.comparisons import EARLIER
-from unlocked.papers.acid.methods import named
-from unlocked.papers.forward_gradient import tables
-from unlocked.report import claims, costs, overview
-from unlocked.report.runs import group
+from unlocked.papers.acid.items.comparisons import EARLIER
+from unlocked.papers.acid.items.methods import named
+from unlocked.papers.forward_gradient.items import tables
+from unlocked.planning.plan import Plan
+from unlocked.report import costs, overview
+from unlocked.report.runs_table import group
 from unlocked.report.sources import FIGURES, SUMS, Sources
-from unlocked.units import plural
+from unlocked.store.record import Record, to_frames
 
-PICTURE = files.ROOT / "docs" / "overview.png"
+PICTURE = paths.ROOT / "docs" / "overview.png"
 
 
 def markdown(header: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
@@ -57,14 +58,15 @@ def finding(part: Mapping[str, Any]) -> str:
 
 def _sum_up(parts: list[dict[str, Any]]) -> str:
     """Return a claim's verdict, followed by those of its caveats."""
-    decided = claims.so_far(parts)
+    decided = claims.describe_so_far(parts)
     caveats = (f"{part['caveat']}: {part['verdict']}" for part in claims.caveats(parts))
     return "; ".join([decided["claim_verdict"] + " so far" * decided.get("in_part", False), *caveats])
 
 
 def accuracies(sources: Sources) -> str:
     """Return two small tables with test accuracies, one for each paper's methods: means and deviations over seeds."""
-    small, large = by_method(photographs()), by_method(photographs(), "acid_larger_setting")
+    small = by_method(photographs())
+    large = by_method(photographs(), "acid_larger_setting")
     ring = [(label, *(over_seeds(runs[label]["test_accuracy"]) for runs in (small, large))) for label in small]
     header = ["test accuracy (%), ring of 16 workers", "CIFAR-10", IMAGENET]
     return "\n\n".join([markdown(header, ring), in_blocks(sources)])
@@ -72,7 +74,9 @@ def accuracies(sources: Sources) -> str:
 
 def in_blocks(sources: Sources) -> str:
     """Return accuracies of forward gradients on both data sets, with estimates in the activities and in the weights."""
-    photos, table, rows = frames(finished(photographs(), IN_8_BLOCKS)), sources.table(GUESSES_OF), []
+    photos = to_frames(finished(photographs(), IN_8_BLOCKS))
+    table = sources.table(GUESSES_OF)
+    rows = []
     # In the weights, use only the estimates with one coefficient per tensor, not those with one per sample.
     usual = table["space"].ne("weight") | table["averaged"].eq(True)
     for label, chosen in IN_BLOCKS.items():
@@ -135,7 +139,7 @@ def finished(sources: Sources, *items: str) -> list[Record]:
 
 def by_method(sources: Sources, item: str = "acid_batch_norm") -> dict[str, pd.DataFrame]:
     """Return an item's finished ResNet-18 runs on the ring, keyed by method in the order of `ON_THE_RING`."""
-    known = frames(finished(sources, item))
+    known = to_frames(finished(sources, item))
     runs = {label: known.select(method=method, rate=rate).runs for label, (method, rate) in ON_THE_RING.items()}
     return {label: own for label, own in runs.items() if len(own)}
 
@@ -145,10 +149,16 @@ def on_photographs(_: Sources) -> str:
     header = ["method", "average of all workers (%)", "single workers (%)", "test loss", "seeds", IMAGENET]
     large = by_method(photographs(), "acid_larger_setting")
     rows = [
-        (label, over_seeds(own["test_accuracy"]), over_seeds(own["worker_test_accuracy_mean"].dropna()),
-         over_seeds(own["test_loss"], 1, ".3f"), str(len(own)), over_seeds(large[label]["test_accuracy"]))
+        (
+            label,
+            over_seeds(own["test_accuracy"]),
+            over_seeds(own["worker_test_accuracy_mean"].dropna()),
+            over_seeds(own["test_loss"], 1, ".3f"),
+            str(len(own)),
+            over_seeds(large[label]["test_accuracy"]),
+        )
         for label, own in by_method(photographs()).items()
-    ]  # fmt: skip
+    ]
     more = (table(photographs()) for table in (by_rate, by_data, by_guess))
     return "\n\n".join([markdown(header, rows), *more])
 
@@ -160,11 +170,11 @@ def verdicts_on_photographs(_: Sources) -> str:
     rows = [
         (
             f"{part['id']} {claims.KINDS[part['kind']]}".strip(),
-            claims.said(part).removeprefix("· "),
+            claims.label_part(part).removeprefix("· "),
             part["claimed"],
             finding(part),
             str(part["n"]),
-            f"*{theirs}*" if (theirs := claims.in_the_paper(part)) else "",
+            f"*{theirs}*" if (theirs := claims.format_printed_verdict(part)) else "",
         )
         for parts in claims.by_claim(judged)
         for part in parts
@@ -175,7 +185,8 @@ def verdicts_on_photographs(_: Sources) -> str:
 
 def still_missing(sources: Sources) -> str:
     """Return a sentence with the estimated core-hours until all parts of all claims are judged."""
-    done, hours = {one.run_id for one in sources.finished}, []
+    done = {one.run_id for one in sources.finished}
+    hours = []
     for claim in sources.plan.claims.values():
         if runs := [run for name, run in claim.runs.items() if name not in done]:
             hours.append(f"{claim.id} {sum(run.estimate().seconds for run in runs) / 3600:.1f}")
@@ -184,7 +195,8 @@ def still_missing(sources: Sources) -> str:
 
 def by_rate(sources: Sources) -> str:
     """Return accuracies of ResNet-18, a row per method and a column per learning rate."""
-    known, rows = frames(finished(sources, "acid_learning_rate")), []
+    known = to_frames(finished(sources, "acid_learning_rate"))
+    rows = []
     rates = sorted(known.values("optim.lr"))
     for label, (method, rate) in ON_THE_RING.items():
         own = known.select(method=method, rate=rate)
@@ -199,7 +211,9 @@ def by_guess(sources: Sources) -> str:
     Cells with fewer seeds than the others state their number of seeds.
     """
     known = {data: finished(sources, item) for data, item in PHOTOGRAPHS.items()}
-    runs = pd.concat({data: tables.by_method(frames(own)).runs for data, own in known.items() if own}, names=["data"])
+    runs = pd.concat(
+        {data: tables.by_method(to_frames(own)).runs for data, own in known.items() if own}, names=["data"]
+    )
     shares = runs.groupby(["method", "data"], observed=True)["test_accuracy"]
     most = int(shares.size().max())
     texts = shares.agg(lambda own: over_seeds(own) + f" ({plural(len(own), 'seed')})" * (len(own) < most)).unstack()
@@ -212,7 +226,8 @@ def by_data(sources: Sources) -> str:
 
     Each method is shown at a common learning rate and at its best one.
     """
-    table, common = sources.table(BY_DATA), sources.plan.scale.plain()["acid"]["regimes"]["mlp"]["optim.lr"]
+    table = sources.table(BY_DATA)
+    common = sources.plan.scale.plain()["acid"]["regimes"]["mlp"]["optim.lr"]
     rows = []
     for method, runs in table.groupby("row", sort=False):
         rows.append([str(method)])
@@ -239,7 +254,8 @@ MEANS = (
     "Mixed: on some data sets. A5, A13 and A14 are computed; A11 and A12 use a perceptron. Our auxiliary nets have 4\n"
     "channels instead of 32. [Effects, conditions and our own claims](docs/verdicts.md)."
 )
-GUESSES_OF, WITH_OWN_RATES = "forward_gradient/accuracy_8_blocks.csv", "acid/batch_norm.csv"
+GUESSES_OF = "forward_gradient/accuracy_8_blocks.csv"
+WITH_OWN_RATES = "acid/batch_norm.csv"
 TABLES = (GUESSES_OF, WITH_OWN_RATES)  # quoted from the scale `reduced`, besides verdicts and runs
 IN_8_BLOCKS = "forward_gradient_accuracy_8_blocks"
 IMAGENET = "200 classes of ImageNet"
@@ -273,7 +289,8 @@ BLOCKS: dict[tuple[str, str], Callable[[Sources], str]] = {  # functions that ma
 
 def renewed(text: str, mark: str, block: str) -> str:
     """Return the text with everything between `<!-- mark -->` and `<!-- end mark -->` replaced by `block`."""
-    start, end = f"<!-- {mark} -->", f"<!-- end {mark} -->"
+    start = f"<!-- {mark} -->"
+    end = f"<!-- end {mark} -->"
     if start not in text or end not in text:
         raise DataError(f"no place for {mark}: {start} ... {end}")
     return re.sub(f"{re.escape(start)}.*?{re.escape(end)}", lambda _: f"{start}\n{block}\n{end}", text, flags=re.DOTALL)
@@ -283,7 +300,7 @@ def pages(sources: Sources) -> dict[Path, str]:
     """Return the up-to-date text of every page with generated tables, and of the file of checksums."""
     texts = {SUMS: sums(sources)}
     for (name, mark), make in BLOCKS.items():
-        path = files.ROOT / name
+        path = paths.ROOT / name
         try:
             block = make(sources)
         except KeyError as error:
@@ -308,23 +325,24 @@ def sums(sources: Sources) -> str:
 
 def current(path: Path) -> str:
     """Return the present text of a page, or an empty string if the file does not exist."""
-    return files.found(path).read_text() if files.found(path).is_file() else ""
+    return paths.current_path(path).read_text() if paths.current_path(path).is_file() else ""
 
 
 def stale(sources: Sources) -> list[Path]:
     """Return the files that do not match the shipped results. The picture is one of them if any table has changed."""
     old = [path for path, text in pages(sources).items() if current(path) != text]
-    return old + [PICTURE] * (SUMS in old or not files.found(PICTURE).is_file())
+    return old + [PICTURE] * (SUMS in old or not paths.current_path(PICTURE).is_file())
 
 
 def write(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
-    old, texts = stale(sources), pages(sources)
+    old = stale(sources)
+    texts = pages(sources)
     for path in old:
-        files.own(path).parent.mkdir(parents=True, exist_ok=True)
+        paths.writable_path(path).parent.mkdir(parents=True, exist_ok=True)
         if path == PICTURE:
-            blocks = frames(finished(photographs(), IN_8_BLOCKS))
-            draw_picture(overview.drawn(sources, photographs(), blocks), "png", {}, files.own(path))
+            blocks = to_frames(finished(photographs(), IN_8_BLOCKS))
+            draw_picture(overview.drawn(sources, photographs(), blocks), "png", {}, paths.writable_path(path))
         else:
-            files.own(path).write_text(texts[path])
-    return [*map(files.own, old)]
+            paths.writable_path(path).write_text(texts[path])
+    return [*map(paths.writable_path, old)]

@@ -15,30 +15,31 @@ from pathlib import Path
 
 import pandas as pd
 
-from unlocked.artifact import build as builds
-from unlocked.artifact import shipped
-from unlocked.artifact.plan import CLAIMS, Item, Plan
-from unlocked.artifact.record import Record, frames
-from unlocked.console import say
+from unlocked._utils.console import say
 from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
+from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.report import build as builds
 from unlocked.report.sources import FIGURES, Sources
+from unlocked.store import archive
+from unlocked.store.record import Record, to_frames
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item from shipped results; returns the paths of its files. Raises `DataError` if it was not shipped."""
     sources = Sources(plan, results, FIGURES)
-    records, stem = known_runs(item, sources), item.stem(Path(), sources.plan.scale.name)
+    records = known_runs(item, sources)
+    stem = item.stem(Path(), sources.plan.scale.name)
     wanted = sources.runs.runs.index.intersection(item.runs) if item.paper == CLAIMS else item.runs
     if len(records) == len(wanted) and (records or not item.runs):  # claims can be judged by some of their runs
-        context = builds.context(item, sources.plan, frames(records))
-        made = builds.made(item, context)
+        context = builds.context(item, sources.plan, to_frames(records))
+        made = builds.draw_item(item, context)
     elif item.cells and not item.config.needs:  # final accuracies are in the table of runs; other cells say "not run"
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
-        made = builds.made(item, context)
+        made = builds.draw_item(item, context)
     elif (path := sources.found(stem.with_suffix(".csv"))).is_file():
         refuse_others(item, sources)
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
@@ -58,7 +59,8 @@ def refuse_others(item: Item, sources: Sources) -> None:
     if item.paper == CLAIMS and shipped and shipped <= {*item.runs} and not sources.plan.overrides:
         return  # claims that need more runs were shipped as not run
     if shipped != {*item.runs}:
-        lost, new = len(shipped - {*item.runs}), len({*item.runs} - shipped)
+        lost = len(shipped - {*item.runs})
+        new = len({*item.runs} - shipped)
         what = f"these settings leave out {lost} and add {new} of the {len(shipped)} runs that its numbers are from"
         raise DataError(f"{item.name}: {what}: undo them, or train without reuse=shipped")
 
@@ -66,9 +68,9 @@ def refuse_others(item: Item, sources: Sources) -> None:
 def known_runs(item: Item, sources: Sources) -> list[Record]:
     """Return those of the item's runs, in its order, that are recorded here or were shipped with their histories."""
     runs = {name: sources.plan.runs[name] for name in item.runs}
-    found = {one.run_id: one for one in builds.records_there(runs, sources.plan, sources.results)}
+    found = {one.run_id: one for one in builds.load_existing_records(runs, sources.plan, sources.results)}
     missing = {name: run for name, run in runs.items() if name not in found}
-    found |= {one.run_id: one for one in shipped.records(sources.shipped_runs, sources.results, missing)}
+    found |= {one.run_id: one for one in archive.read_records(sources.shipped_runs, sources.results, missing)}
     return [found[name] for name in runs if name in found]
 
 

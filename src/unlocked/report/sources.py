@@ -18,49 +18,87 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked.artifact import files, formats, record, shipped, spreadsheets
-from unlocked.artifact.build import records_there
-from unlocked.artifact.config import SCALES, scale_names
-from unlocked.artifact.plan import CLAIMS, Item, Plan
+from unlocked._utils import csv_reader, paths
 from unlocked.errors import DataError, named
 from unlocked.items.context import facts
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
+from unlocked.planning.config import SCALES, scale_names
+from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.report.build import load_existing_records
 from unlocked.settings import flatten
+from unlocked.store import archive, migrations, record
 from unlocked.vision.data import DATASETS
 
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
 LARGEST_DOWNLOAD = 300_000  # bytes; larger files are not embedded in the page
-SHIPPED, EARLIER = "shipped with this version", "built here earlier"
-FIGURES = files.FIGURES
+SHIPPED = "shipped with this version"
+EARLIER = "built here earlier"
+FIGURES = paths.FIGURES
 SUMS = FIGURES / "SHA256SUMS"  # checksums of the shipped tables, for `sha256sum -c`
 COLUMNS = (
-    "paper", "status", "seed", "test_accuracy", "train_loss", "consensus_distance", "history", "gradients",
-    "communications", "seconds", "memory_mb", "config", "code", "commit", "modified", "data", "data_sha256",
-    "processor", "threads", "python", "torch", "items", "group", "data_copies", "generation", "format",
-)  # fmt: skip
+    "paper",
+    "status",
+    "seed",
+    "test_accuracy",
+    "train_loss",
+    "consensus_distance",
+    "history",
+    "gradients",
+    "communications",
+    "seconds",
+    "memory_mb",
+    "config",
+    "code",
+    "commit",
+    "modified",
+    "data",
+    "data_sha256",
+    "processor",
+    "threads",
+    "python",
+    "torch",
+    "items",
+    "group",
+    "data_copies",
+    "generation",
+    "format",
+)
 NUMBERS = (
-    "seed", "test_accuracy", "train_loss", "consensus_distance", "gradients", "communications", "seconds", "memory_mb",
-    "threads", "format",
-)  # fmt: skip
+    "seed",
+    "test_accuracy",
+    "train_loss",
+    "consensus_distance",
+    "gradients",
+    "communications",
+    "seconds",
+    "memory_mb",
+    "threads",
+    "format",
+)
 METRICS = ["test_accuracy", "train_loss", "consensus_distance"]  # the final values in a table of runs
 LATER = ("group", "data_copies", "generation", "format")  # columns that older tables lack
 RENAMED = {
-    "gradients": "counts.gradients", "communications": "counts.communications", "seconds": "wall_seconds",
-    "modified": "dirty", "data": "data.name", "data_sha256": "data_checksum",
-}  # fmt: skip  # names of these columns in `Frames`
+    "gradients": "counts.gradients",
+    "communications": "counts.communications",
+    "seconds": "wall_seconds",
+    "modified": "dirty",
+    "data": "data.name",
+    "data_sha256": "data_checksum",
+}  # names of these columns in `Frames`
 
 
 def read_runs(path: Path) -> pd.DataFrame:
     """Read a table of runs, indexed by run. Digests remain text, even if they look like numbers."""
     needed = ["run", *(name for name in COLUMNS if name not in LATER)]
-    rows = [cells for _, cells in spreadsheets.read(path, "table of runs", needed, NUMBERS)]
+    rows = [cells for _, cells in csv_reader.read_rows(path, "table of runs", needed, NUMBERS)]
     there = [name for name in ("run", *COLUMNS) if name in needed or (rows and name in rows[0])]
     kinds = {name: str for name in there if name not in (*NUMBERS, "modified")}
     text = pd.DataFrame(rows, columns=there).to_csv(index=False)
     table = pd.read_csv(io.StringIO(text), dtype=kinds).set_index("run")
-    return formats.table(table, path, data_copies=None, generation=None, group=table["config"], format=1)[list(COLUMNS)]
+    missing = {"data_copies": None, "generation": None, "group": table["config"], "format": 1}
+    return migrations.upgrade_table(table, path, **missing)[list(COLUMNS)]
 
 
 def origin(path: Path) -> str:
@@ -69,7 +107,7 @@ def origin(path: Path) -> str:
     return SHIPPED if hashlib.sha256(path.read_bytes()).hexdigest() in known else EARLIER
 
 
-def kept(path: Path) -> pd.DataFrame:
+def read_stored_runs(path: Path) -> pd.DataFrame:
     """Read a table of runs into the format of `Frames.runs`, with two more columns: `items` and `origin`.
 
     `items` lists the names of the figures and tables that use the run. Without a file, the result is empty.
@@ -109,15 +147,17 @@ class Sources:
 
         An installed package finds its shipped file if none was built in the current folder.
         """
-        return files.found(FIGURES / path) if self.figures == files.own(FIGURES) else self.figures / path
+        return (
+            paths.current_path(FIGURES / path) if self.figures == paths.writable_path(FIGURES) else self.figures / path
+        )
 
     @cached_property
     def records(self) -> list[record.Record]:  # finished runs, in the order of the plan
-        return records_there(self.plan.runs, self.plan, self.results)
+        return load_existing_records(self.plan.runs, self.plan, self.results)
 
     @cached_property
     def frames(self) -> Frames:
-        return record.frames(self.records)
+        return record.to_frames(self.records)
 
     @cached_property
     def runs(self) -> Frames:
@@ -132,8 +172,8 @@ class Sources:
 
     @cached_property
     def shipped_table(self) -> pd.DataFrame:
-        """The table of runs, in the format of `kept`."""
-        return kept(self.table_of_runs)
+        """The table of runs, in the format of `read_stored_runs`."""
+        return read_stored_runs(self.table_of_runs)
 
     def runs_of(self, item: Item) -> pd.DataFrame:
         """Return the runs that an item uses: those recorded here or, if there are none, those in the table of runs."""
@@ -166,13 +206,13 @@ class Sources:
 
     @property
     def shipped_runs(self) -> Path:
-        """Path of the file with all records of the scale, see `artifact.shipped`."""
+        """Path of the file with all records of the scale, see `store.archive`."""
         return self.table_of_runs.with_suffix(".zip")
 
     @cached_property
     def finished(self) -> list[record.Record]:
         """The plan's finished runs with their histories, from records here or else from shipped ones."""
-        return [*self.records, *shipped.records(self.shipped_runs, self.results, self.planned_but(self.records))]
+        return [*self.records, *archive.read_records(self.shipped_runs, self.results, self.planned_but(self.records))]
 
     @cached_property
     def retrained(self) -> dict[str, record.Record]:
@@ -182,7 +222,9 @@ class Sources:
         Their folders are not those of records, so that their W&B runs never pass for those of a later training.
         """
         scale = self.plan.scale.name
-        found = shipped.records(self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished))
+        found = archive.read_records(
+            self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished)
+        )
         return {one.run_id: replace(one, folder=self.results / scale / "retrained" / one.run_id) for one in found}
 
     @cached_property
@@ -192,7 +234,8 @@ class Sources:
         The last have an empty history, and a summary with only status, final values and commit.
         """
         known = {one.run_id: one for one in self.finished} | self.retrained
-        rest, folder = self.planned_but(known.values()), self.results / self.plan.scale.name / "final_values"
+        rest = self.planned_but(known.values())
+        folder = self.results / self.plan.scale.name / "final_values"
         empty = pd.DataFrame(columns=list(record.HISTORY))
         rows = self.shipped_table.filter(rest, axis="index").to_dict("index")
         return known | {
@@ -214,7 +257,7 @@ class Sources:
 
     def command(self, target: str) -> str:
         """Return the command line that builds a target with this scale, its changed settings and the device."""
-        words = [*files.PROGRAM.split(), target, "--config", f"scale={self.plan.scale.name}"]
+        words = [*paths.PROGRAM.split(), target, "--config", f"scale={self.plan.scale.name}"]
         words += [f"set={' '.join(self.plan.overrides)}"] * bool(self.plan.overrides)
         device = self.plan.runtime.get("device", "cpu")
         return shlex.join(words + [f"device={device}"] * (device != "cpu"))
@@ -222,15 +265,24 @@ class Sources:
 
 def show(item: Item, sources: Sources) -> dict[str, Any]:
     """Return what reports show of an item. Both `picture` and `table` are None if the item has not been built."""
-    runs, scale = sources.runs_of(item), sources.plan.scale.name
+    runs = sources.runs_of(item)
+    scale = sources.plan.scale.name
     stem = sources.found(item.stem(Path(), scale).with_suffix(".json")).with_suffix("")
     origin = origin_of(runs)
     shown = {
-        "name": item.name, "kind": item.config.kind, "scale": scale, "command": sources.command(item.name),
-        "title": item.title, "caption": sources.plan.caption(item), "runs": list(runs.index),
-        "facts": facts(runs, scale, len(item.runs), origin), "picture": None, "table": None, "downloads": [],
+        "name": item.name,
+        "kind": item.config.kind,
+        "scale": scale,
+        "command": sources.command(item.name),
+        "title": item.title,
+        "caption": sources.plan.caption(item),
+        "runs": list(runs.index),
+        "facts": facts(runs, scale, len(item.runs), origin),
+        "picture": None,
+        "table": None,
+        "downloads": [],
         "built": all(stem.with_suffix(f".{suffix}").is_file() for suffix in item.suffixes if suffix != "json"),
-    }  # fmt: skip
+    }
     if shown["built"]:
         shown |= as_built(stem, item.config.kind) | ({"facts": shown["facts"]} if origin else {})
         files = [(label, stem.with_suffix(f".{kind}")) for kind, label in DOWNLOADS.items()]
@@ -246,7 +298,7 @@ def as_built(stem: Path, kind: str) -> dict[str, Any]:
     path = stem.with_suffix(".json")
     try:
         if not path.is_file():
-            return formats.item(stem, kind)
+            return migrations.read_item_of_0_1_0(stem, kind)
         about = json.loads(path.read_text(encoding="utf-8"))
         shown = {key: about[key] for key in ("title", "caption", "facts")}
         if kind == "table":

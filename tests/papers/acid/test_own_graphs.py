@@ -12,7 +12,7 @@ import pytest
 from unlocked.gossip.topology import GRAPHS, Graph
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.papers.acid import comparisons, figures, tables
+from unlocked.papers.acid.items import comparisons, figures, tables
 
 WHEEL = Graph("wheel", lambda workers, _seed: nx.wheel_graph(workers), 4, lambda workers: "")
 CUBE = Graph("cube", WHEEL.build, 8, lambda workers: "" if workers in (8, 27, 64) else "must be a third power")
@@ -62,9 +62,14 @@ def test_methods_side_by_side_are_those_on_the_ring_unless_they_name_a_graph() -
         for label, case in comparisons.compared(frames).items()
     }
     assert rows == {
-        "AR-SGD": [0.0], "async. baseline, complete graph": [0.1], "async. baseline": [0.2], "A²CiD²": [0.5],
-        "A²CiD², complete": [0.4], "async. baseline, wheel": [0.3], "A²CiD², wheel": [0.6],
-    }  # fmt: skip
+        "AR-SGD": [0.0],
+        "async. baseline, complete graph": [0.1],
+        "async. baseline": [0.2],
+        "A²CiD²": [0.5],
+        "A²CiD², complete": [0.4],
+        "async. baseline, wheel": [0.3],
+        "A²CiD², wheel": [0.6],
+    }
     looks = [comparisons.look_of(label) for label in rows]
     assert len({(str(look["color"]), str(look.get("linestyle", "-"))) for look in looks}) == len(rows)
 

@@ -28,8 +28,11 @@ class Memory:
     """
 
     def __init__(self, like: Tensor, buffer: mmap.mmap) -> None:
-        self.dtype, self.length, self.buffer = like.dtype, like.numel(), buffer
-        self.stride, self.handle = stride_of(like), -1
+        self.dtype = like.dtype
+        self.length = like.numel()
+        self.buffer = buffer
+        self.stride = stride_of(like)
+        self.handle = -1
 
     def close(self) -> None:
         """Prevent other processes from mapping the memory from now on."""
@@ -91,8 +94,3 @@ def _nameless_file() -> int:
 def stride_of(like: Tensor) -> int:
     """Return the distance in bytes between the starts of two consecutive vectors."""
     return -(-like.numel() * like.element_size() // ALIGNED) * ALIGNED
-
-
-def bytes_of(vector: Tensor) -> memoryview:
-    """Return the memory of a CPU vector, without copying it."""
-    return memoryview(vector.view(torch.uint8).numpy())

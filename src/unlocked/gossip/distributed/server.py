@@ -40,7 +40,7 @@ from typing import IO, Any, cast
 from unlocked.errors import named
 from unlocked.gossip.distributed.hub import Hub
 from unlocked.gossip.distributed.means import Mean
-from unlocked.gossip.distributed.wire import GONE, admit, introduced, limit_silence, start_thread
+from unlocked.gossip.distributed.wire import GONE, admit, handshake, limit_silence, start_thread
 
 WORDS = ("timed", "share", "ask", "ping", "withdraw", "leave", "place", "about", "join")
 PATIENCE = 300.0  # seconds that all workers have to connect
@@ -56,7 +56,8 @@ class Service(Hub):
         self.answers = {name: getattr(self, f"_{name}") for name in WORDS}
         self.answers |= {word: partial(self._reply, word) for word in ("shown", "done", "broken")}
         self.failure = ""
-        self._key, self._times = key, dict[int, tuple[int, float]]()
+        self._key = key
+        self._times = dict[int, tuple[int, float]]()
         self._shares: dict[int, float] = {}
         self._means: list[Mean] = []  # unfinished ones
         self._posts: dict[int, SimpleQueue[tuple[Any, ...]]] = {}
@@ -86,7 +87,7 @@ class Service(Hub):
     def welcome(self, sock: socket.socket) -> None:
         """Make the handshake with a worker, then handle its messages until it disconnects."""
         with contextlib.suppress(*GONE):
-            channel, (rank,) = introduced(sock, self._key, server=True)
+            channel, (rank,) = handshake(sock, self._key, server=True)
             limit_silence(sock)
             with self.changed:
                 if rank in self.here:  # the end of its previous connection has not been noticed yet
@@ -107,7 +108,8 @@ class Service(Hub):
             super().say(rank, *message)
 
     def _timed(self, rank: int, gradients: int, seconds: float, share: float) -> None:
-        self._times[rank], self._shares[rank] = (gradients, seconds), share
+        self._times[rank] = (gradients, seconds)
+        self._shares[rank] = share
         gradients, seconds = map(sum, zip(*self._times.values(), strict=True))
         self.say(rank, "unit", seconds / gradients, min(self._shares.values()))
 

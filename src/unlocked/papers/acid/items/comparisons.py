@@ -1,0 +1,390 @@
+"""Figures on A²CiD² that are not in the paper.
+
+They show the effects of the learning rate, of a weaker momentum and of the length of the training, and the cost of
+differences between workers.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Sequence
+from fractions import Fraction
+from typing import Any
+
+import numpy as np
+import pandas as pd
+from matplotlib.axes import Axes
+
+from unlocked.gossip.topology import GRAPHS
+from unlocked.items import style
+from unlocked.items.context import Context
+from unlocked.items.frames import Frames
+from unlocked.items.measures import consensus, over_training
+from unlocked.items.output import Canvas, drawn_from
+from unlocked.papers.acid.items.methods import (
+    COLORS,
+    NAMES,
+    PARTITION_NAMES,
+    at_rate,
+    below,
+    color_of_size,
+    named,
+    reference,
+    shades,
+)
+from unlocked.vision import networks
+
+POINTS = 16  # percentage points of accuracy below the best value that are shown
+NO_RATE = -0.07  # height of marks for learning rates at which all runs diverged: below the axis
+
+
+def fraction(value: float) -> str:
+    """Format a number as a fraction, e.g. `1/4` for 0.25."""
+    return str(Fraction(value).limit_denominator(9999))
+
+
+Look = dict[str, Any]  # options of `Axes.plot`
+ON_RING = {"method": "baseline", "graph": "ring"}
+COMPLETE = f"{NAMES['baseline']}, complete graph"
+FIXED: dict[str, tuple[dict[str, Any], Look]] = {  # by label: settings that select the runs, and style of the curve
+    NAMES["allreduce"]: ({"method": "allreduce"}, {"color": COLORS["allreduce"]}),
+    COMPLETE: ({"method": "baseline", "graph": "complete"}, {"color": COLORS["baseline"], "linestyle": ":"}),
+    **{named("baseline", rate): (ON_RING | {"rate": rate}, at_rate("baseline", rate)) for rate in (1.0, 2.0)},
+}
+WEAKER = f"{NAMES['acid']}, c = "
+MARKERS = ("o", "D", "s", "^")  # of A²CiD² at strengths 1, 1/4, 1/16 and 1/64
+
+
+EARLIER = {  # labels in CSV files of earlier versions, and today's labels
+    "baseline, complete graph": COMPLETE,
+    **{f"baseline, {rate:g} com/∇": named("baseline", rate) for rate in (1.0, 2.0)},
+    f"{WEAKER}1": NAMES["acid"],
+}
+
+
+def look_of(label: str) -> Look:
+    """Return the style in which a method is drawn, from its label in `compared`. Weaker A²CiD² has a lighter colour."""
+    label = EARLIER.get(label, label)
+    if label in FIXED:
+        return FIXED[label][1] | {"label": label}
+    method, _, title = label.rpartition(", ")
+    if title in (titles := [kind.title for kind in GRAPHS.values()]):
+        return look_of(method) | {"label": label, "linestyle": (0, (1 + titles.index(title) % 5, 1, 1, 1))}
+    strength = float(Fraction(label.removeprefix(WEAKER))) if label.startswith(WEAKER) else 1.0
+    quarters = min(3, round(-math.log(strength, 4))) if strength < 1 else 0
+    return {"label": label, "color": shades("acid", 7)[(6, 3, 1, 0)[quarters]], "marker": MARKERS[quarters]}
+
+
+def compared(frames: Frames) -> dict[str, dict[str, Any]]:
+    """Return the methods to compare that occur among the runs: the settings that select their runs, by label.
+
+    The label names the graph if it is not the ring.
+    """
+    cases = {label: case for label, (case, _) in FIXED.items()}
+    for c in sorted(frames.values("strength"), reverse=True):
+        cases[NAMES["acid"] if c == 1 else WEAKER + fraction(c)] = {"method": "acid", "graph": "ring", "strength": c}
+    on_ring = [(label, case) for label, case in cases.items() if case.get("graph") == "ring"]
+    for name, (label, case) in itertools.product(frames.values("graph"), on_ring):
+        if name != "ring" and (name, case["method"]) != ("complete", "baseline"):
+            cases[f"{label}, {GRAPHS[name].title}"] = case | {"graph": name}
+    return {label: case for label, case in cases.items() if len(frames.select(**case).runs)}
+
+
+REGIME = ["model.name", "model.width", "workers", "data.partition", "optim.clip"]  # settings of a training setup
+
+
+def by_regime(frames: Frames) -> dict[str, Frames]:
+    """Return the runs of each training setup, keyed by a title that describes the setup."""
+    found = {}
+    for (name, width, workers, partition, clip), runs in frames.runs.groupby(REGIME, dropna=False, sort=False):
+        data = f", {PARTITION_NAMES[partition]}" if partition != "iid" else ""
+        clipped = "" if pd.isna(clip) else ", clipped"
+        title = f"{networks.described(name, width)}{clipped}, n = {workers}{data}"
+        found[title] = frames.where(frames.runs.index.isin(runs.index))
+    return found
+
+
+def points(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: float, **look: Any) -> None:
+    """Plot means in a column of `Frames.summary` with error bars, and a cross where some of the runs diverged.
+
+    If all of them diverged, there is no mean. The cross is then below the axis, at a different height for each method.
+    """
+    y = scale * table[key]
+    deviation = scale * table[f"{key}_deviation"]
+    place = NO_RATE * (1 + 0.6 * len(ax.containers))
+    ax.errorbar(x, y, yerr=deviation, markersize=3, elinewidth=0.7, **{"marker": "o"} | look)
+    lost = table["diverged"] > 0
+    cross = {"linestyle": "", "marker": "x", "color": look["color"]}
+    ax.plot(x[lost & y.notna()], y[lost & y.notna()], markersize=6, **cross)
+    if len(gone := x[lost & y.isna()]):  # an empty line without clipping would count as a point in the figure's corner
+        ax.plot(gone, [place] * len(gone), transform=ax.get_xaxis_transform(), markersize=3.5, clip_on=False, **cross)
+
+
+def near_the_best(row: Sequence[Axes]) -> None:
+    """Limit the common y axis of a row of panels to the values near the best one."""
+    drawn = [line for ax in row for line in ax.lines if line.get_linestyle() != "None"]
+    values = np.concatenate([line.get_ydata(orig=False) for line in drawn])
+    values = values[np.isfinite(values)]
+    if values.size and (span := np.ptp(values)) > 0:  # otherwise all runs diverged, or there is only one value
+        best = values.max()
+        row[0].set_ylim(max(best - 1.2 * span, best - POINTS), best + 0.05 * min(span, POINTS))
+
+
+def by_rate(frames: Frames, *metrics: str, **labels: Any) -> pd.DataFrame:
+    """Summarise every method of `compared` by learning rate.
+
+    The columns are `metrics`, the consensus distance, the constant columns `labels`, and `row`, the method's label.
+    """
+    frames = frames.assign(distance=consensus(frames))
+    tables = [
+        frames.select(**case).summary(["optim.lr"], *metrics, "distance").sort_values("optim.lr").assign(row=label)
+        for label, case in compared(frames).items()
+    ]
+    return pd.concat(tables).assign(**labels).rename(columns={"optim.lr": "learning_rate"})
+
+
+def against_the_rate(ax: Axes, numbers: pd.DataFrame) -> None:
+    """Plot the test accuracy of the averaged model against the learning rate, with one curve per method."""
+    for label, table in numbers.groupby("row", sort=False):
+        points(ax, table["learning_rate"], table, "average", 100, **look_of(str(label)))
+    ax.set(xscale="log")
+    style.log_ticks(ax, sorted(numbers["learning_rate"].unique()))
+    ax.tick_params(axis="x", pad=3 + 5.5 * numbers.loc[numbers["average"].isna(), "row"].nunique())
+
+
+def with_both_accuracies(frames: Frames) -> Frames:
+    """Add the test accuracies `average` (of the averaged model) and `workers` (mean over single workers).
+
+    Under AR-SGD, both are the same.
+    """
+    average = frames.column("test_accuracy")
+    return frames.assign(average=average, workers=frames.column("worker_test_accuracy_mean").fillna(average))
+
+
+def rates_by_network(context: Context) -> pd.DataFrame:
+    """Return the accuracy of the averaged model and of single workers by learning rate, for every training setup."""
+    tables = []
+    for title, frames in by_regime(context.frames).items():
+        tables.append(by_rate(with_both_accuracies(frames), "average", "workers", regime=title))
+    return pd.concat(tables)
+
+
+@drawn_from(rates_by_network)
+def learning_rate(numbers: pd.DataFrame, _: Context) -> Canvas:
+    regimes = dict(list(numbers.groupby("regime", sort=False)))
+    rows = math.ceil(len(regimes) / 2)
+    figure, axes = style.new(rows, min(2, len(regimes)), height=0.4 + 2.3 * rows, squeeze=False)
+    for ax, (title, own) in zip(axes.flat, regimes.items(), strict=False):
+        against_the_rate(ax, own)
+        ax.set(title=title, xlabel="base learning rate", ylabel="test accuracy (%)")
+        near_the_best([ax])
+    for ax in axes.flat[len(regimes) :]:
+        ax.remove()
+    style.shared_legend(figure, 3)
+    return figure
+
+
+def rates_by_condition(context: Context) -> pd.DataFrame:
+    """Return the accuracy of the averaged model and of single workers by learning rate, partition and SGD momentum."""
+    frames = with_both_accuracies(context.frames)
+    tables = []
+    partitions = [name for name in PARTITION_NAMES if name in frames.values("data.partition")]
+    for momentum, partition in itertools.product(sorted(frames.values("optim.momentum"), reverse=True), partitions):
+        own = frames.select(**{"optim.momentum": momentum, "data.partition": partition})
+        tables.append(by_rate(own, "average", "workers", momentum=momentum, partition=partition))
+    return pd.concat(tables)
+
+
+@drawn_from(rates_by_condition)
+def learning_rate_conditions(numbers: pd.DataFrame, _: Context) -> Canvas:
+    """Draw one row of panels with SGD momentum and one without, with a column for each partition."""
+    momenta, partitions = (numbers[name].unique() for name in ("momentum", "partition"))
+    figure, axes = style.new(len(momenta), len(partitions), height=2.4 * len(momenta), squeeze=False, sharey="row")
+    for row, momentum in zip(axes, momenta, strict=True):
+        for ax, partition in zip(row, partitions, strict=True):
+            against_the_rate(ax, numbers[(numbers["momentum"] == momentum) & (numbers["partition"] == partition)])
+            with_momentum = f"SGD momentum {momentum:g}" if momentum else "no SGD momentum"
+            ax.set(title=f"{PARTITION_NAMES[partition]}, {with_momentum}", xlabel="base learning rate")
+        row[0].set_ylabel("test accuracy (%)")
+        near_the_best(row)
+    style.shared_legend(figure, 3)
+    return figure
+
+
+MEASURES = {  # in the figure on strength: axis label, and whether it is a ratio to the baseline
+    "distance": ("consensus distance\n/ baseline", True),
+    "loss": ("loss difference\n/ baseline", True),
+    "accuracy": ("workers' accuracy\n$-$ baseline (points)", False),
+}
+
+
+def relative(frames: Frames) -> Frames:
+    """Express every measure relative to the baseline at rate 1 with the same seed, workers, data, pairing and momentum.
+
+    The column `smaller` tells whether the run's learning rate is below that of this baseline.
+    """
+    frames = frames.assign(
+        distance=consensus(frames),
+        loss=over_training(frames, "loss_difference"),
+        accuracy=100 * frames.column("worker_test_accuracy_mean").astype(float),
+    )
+    runs = frames.runs
+    same = ["workers", "data.partition", "pairing", "optim.momentum"]
+    usual = (runs["method"] == "baseline") & (runs["rate"] == 1)
+    known = reference(runs, usual, same, list(MEASURES))
+    return frames.assign(
+        **{key: runs[key] / known[key] if ratio else runs[key] - known[key] for key, (_, ratio) in MEASURES.items()},
+        smaller=below(runs, usual, same),
+    )
+
+
+def strengths(context: Context) -> pd.DataFrame:
+    """Return `MEASURES` of the baseline at rate 2 and of A²CiD² by strength.
+
+    There is one row per condition (see `conditions`), number of workers and SGD momentum.
+    """
+    frames = relative(context.frames)
+    tables = []
+    names = {"optim.lr": "learning_rate", "optim.momentum": "sgd_momentum"}
+    by = ["method", "workers", *names, "strength", "smaller"]
+    for title, own in conditions(frames).items():
+        chosen = own.where((own.column("method") == "acid") | (own.column("rate") == 2))
+        table = chosen.summary(by, *MEASURES).sort_values(
+            ["workers", "optim.momentum", "strength"], na_position="first"
+        )
+        tables.append(table.rename(columns=names).assign(condition=title))
+    return pd.concat(tables)
+
+
+@drawn_from(strengths)
+def strength(numbers: pd.DataFrame, _: Context) -> Canvas:
+    conditions = dict(list(numbers.groupby("condition", sort=False)))
+    values = sorted(numbers["strength"].dropna().unique())
+    figure, axes = style.new(3, len(conditions), height=5.0, squeeze=False, sharex=True, sharey="row")
+    for column, (title, here) in zip(axes.T, conditions.items(), strict=True):
+        for (n, momentum), own in here.groupby(["workers", "sgd_momentum"]):
+            look = {"color": color_of_size(n), "linestyle": "-" if momentum else "--"}
+            look["label"] = f"n = {n}, SGD momentum {momentum:g}"
+            draw_strengths(column, own.assign(x=own["strength"].map(values.index, na_action="ignore").fillna(-1)), look)
+        column[0].set_title(title.replace(", ", ",\n"))
+        column[-1].set(xlabel="strength c of A²CiD²", xticks=range(-1, len(values)))
+        column[-1].set_xticklabels(["twice\nthe rate", *map(fraction, values)])
+        column[-1].tick_params(axis="x", pad=8)  # leaves room for the crosses
+    for row, (name, ratio) in zip(axes, MEASURES.values(), strict=True):
+        row[0].set_ylabel(name)
+        for ax in row:
+            ax.axhline(float(ratio), color=COLORS["baseline"], linewidth=0.8, label=NAMES["baseline"])
+            ax.axvline(-0.5, color="0.8", linewidth=0.6)
+        if ratio:
+            row[0].set_yscale("log", nonpositive="mask")  # negative if the average is worse than the workers
+    marks: dict[str, Look] = {
+        "smaller": {"marker": "o", "mfc": "white", "label": "at a smaller learning rate"},
+        "diverged": {"marker": "x", "label": "some runs diverged (below the axis: all)"},
+    }
+    for mark, look in marks.items():
+        if numbers[mark].any():
+            axes[0, 0].plot([], [], linestyle="", markersize=5, color="0.3", **look)
+    style.shared_legend(figure, 3)
+    return figure
+
+
+def conditions(frames: Frames) -> dict[str, Frames]:
+    """Return the runs of each combination of partition and pairing that occurs, keyed by title."""
+    pairings = {"poisson": "", "availability": ", first come first served"}
+    found = {}
+    for (pairing, suffix), (partition, name) in itertools.product(pairings.items(), PARTITION_NAMES.items()):
+        found[name + suffix] = frames.select(data__partition=partition, pairing=pairing)
+    return {title: own for title, own in found.items() if len(own.runs)}
+
+
+def draw_strengths(axes: Sequence[Axes], own: pd.DataFrame, look: Look) -> None:
+    """Draw one measure per panel of a column: the baseline at rate 2 (x = −1), then A²CiD² by strength."""
+    for ax, key in zip(axes, MEASURES, strict=True):
+        points(ax, own["x"], own, key, 1, **look | {"linestyle": "", "label": None})
+        weaker = own[own["x"] >= 0]
+        ax.plot(weaker["x"], weaker[key], linewidth=1.0, **look)
+        smaller = own[own["smaller"]]
+        ax.plot(smaller["x"], smaller[key], "o", markersize=3, mfc="white", color=look["color"], zorder=3)
+
+
+GAINS = {"average": "test_accuracy", "single": "worker_test_accuracy_mean"}  # metrics of which gains are shown
+TIMES: dict[bool, tuple[str, Look]] = {  # name and style of gradient times, by whether their variation is below 1
+    True: ("nearly equal", {"linestyle": "-"}),
+    False: ("exponential", {"linestyle": "--", "mfc": "white"}),
+}
+
+
+def gains(context: Context) -> pd.DataFrame:
+    """Return the accuracy of A²CiD² minus that of the baseline with the same seed, in percentage points.
+
+    There is one row per number of workers, variation of gradient times, and number of gradients per worker.
+    """
+    runs = context.frames.runs
+    frames = context.frames.assign(gradients=runs["counts.gradients"] // runs["workers"])
+    runs = frames.runs
+    same = ["workers", "clock.variation", "gradients"]
+    known = reference(runs, runs["method"] == "baseline", same, list(GAINS.values()))
+    gained = frames.assign(**{key: 100 * (runs[metric] - known[metric]) for key, metric in GAINS.items()})
+    table = gained.select(method="acid").summary(same, *GAINS).rename(columns={"clock.variation": "variation"})
+    return table.sort_values(["workers", "variation", "gradients"])
+
+
+@drawn_from(gains)
+def length(numbers: pd.DataFrame, _: Context) -> Canvas:
+    """Draw one panel for the averaged model and one for single workers, with a colour for each number of workers."""
+    figure, axes = style.new(1, 2, height=2.4, sharey=True)
+    for place, ((n, variation), own) in enumerate(numbers.groupby(["workers", "variation"])):
+        times, look = TIMES[variation < 1]
+        x = own["gradients"] * 1.02**place  # shifted, so that error bars do not overlap
+        look = look | {"color": color_of_size(n)}
+        for ax, key in zip(axes, GAINS, strict=True):
+            points(ax, x, own, key, 1, **look, label=f"n = {n}, {times} gradient times")
+    style.panel(axes, ["average of all workers", "single workers"])
+    for ax in axes:
+        ax.axhline(0.0, color="0.6", linewidth=0.8)
+        ax.set(xscale="log", xlabel="gradients of a worker")
+        style.log_ticks(ax, sorted(numbers["gradients"].unique()))
+    axes[0].set_ylabel("A²CiD² $-$ baseline (points)")
+    style.shared_legend(figure, 2)
+    return figure
+
+
+COSTS = {
+    "consensus_distance": "consensus distance",
+    "loss_difference": "loss difference",
+    "disagreement_hessian": "its Hessian part",
+    "disagreement_gauss_newton": "its Gauss-Newton part",
+}
+LEAST_LOSS = 1e-3  # below this value the axis is linear, because differences can be negative
+
+
+def disagreements(context: Context) -> pd.DataFrame:
+    """Return the curves of `COSTS` for every method and training setup."""
+    tables = [
+        frames.select(**case).curves(list(COSTS), ["method"]).assign(regime=title, row=label)
+        for title, frames in by_regime(context.frames).items()
+        for label, case in compared(frames).items()
+    ]
+    return pd.concat(tables)
+
+
+@drawn_from(disagreements)
+def disagreement(numbers: pd.DataFrame, _: Context) -> Canvas:
+    regimes = dict(list(numbers.groupby("regime", sort=False)))
+    figure, axes = style.new(len(regimes), len(COSTS), height=2.0 * len(regimes), squeeze=False)
+    for row, (title, own) in zip(axes, regimes.items(), strict=True):
+        panels = [(ax, metric, "epoch") for ax, metric in zip(row, COSTS, strict=True)]
+        style.draw_curves(own, panels, ["row"], lambda label: look_of(label) | {"marker": "", "linewidth": 1.1})
+        row[0].set(ylabel=title, yscale="log")
+        for ax, name in zip(row, COSTS.values(), strict=True):
+            ax.set_title(name)
+        for ax in row[1:]:  # the losses have the same unit, and can be negative
+            ax.sharey(row[1])
+            ax.axhline(0.0, color="0.6", linewidth=0.8)
+        row[1].set_yscale("symlog", linthresh=LEAST_LOSS)
+        row[1].autoscale(axis="y")
+    for ax in axes[-1]:
+        ax.set_xlabel("epochs")
+    style.shared_legend(figure, 3)
+    return figure

@@ -1,0 +1,386 @@
+"""Lists the runs that the figures and tables of a scale need, each run once. The Snakefile reads everything from here.
+
+Does not import torch, because Snakemake imports this module at every start.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any
+
+from unlocked._utils.console import say
+from unlocked.errors import choose
+from unlocked.items.cell import TableCell, matches
+from unlocked.papers import PAPERS
+from unlocked.papers.run import Run
+from unlocked.planning import captions, config, lr_sweep, published
+from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
+from unlocked.planning.schema import SUFFIXES, ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
+from unlocked.settings import build, flatten, inside
+
+CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
+CLAIM_VALUE = re.compile(r"\$\{claim\.(\w+)\}")
+Resolved = Callable[[Mapping[str, Any]], dict[str, Any]]  # `config.resolver`
+
+
+@dataclass(frozen=True)
+class Claim:
+    """A claim and the runs on which it is tested."""
+
+    id: str
+    config: ClaimConfig
+    parts: Mapping[str, Part]
+    runs: Mapping[str, Run]
+    more_seeds: Sequence[int] = ()  # count only once all their runs are recorded
+    cells: Sequence[TableCell] = ()  # all that its paper prints
+
+
+@dataclass(frozen=True)
+class Item:
+    """A table or figure and the runs from which it is made."""
+
+    paper: str  # or CLAIMS, for items about the claims of all papers
+    id: str
+    config: ItemConfig
+    runs: tuple[str, ...]
+    cells: tuple[TableCell, ...] = ()  # the published cells that it shows, each with our runs
+    left_out: int = 0  # how many of its `experiments` the scale does not run
+
+    @property
+    def name(self) -> str:
+        """The name, unique over all papers, e.g. `acid_figure_5`."""
+        return f"{self.paper}_{self.id}"
+
+    @property
+    def title(self) -> str:
+        """What the item shows, preceded by the paper's number if there is one: `Figure 5: ...`."""
+        label = self.config.label
+        title = self.config.title
+        return f"{label}: {title}" if label else title[:1].upper() + title[1:]
+
+    @property
+    def suffixes(self) -> tuple[str, ...]:
+        """The suffixes of the item's files."""
+        return SUFFIXES[self.config.kind]
+
+    def stem(self, figures: Path, scale: str) -> Path:
+        """Return the path of the item's files without suffix."""
+        return figures / scale / self.paper / self.id
+
+
+@dataclass(frozen=True)
+class Job:
+    """The job that trains a run. In earlier versions, a job could train several runs."""
+
+    paper: str
+    id: str
+    runs: tuple[str, ...]
+
+
+def _insert_values(entry: Any, values: Mapping[str, Any]) -> Any:
+    """Return a claim's entry, or a piece of it, with each `${claim.<name>}` replaced by that value."""
+    if isinstance(entry, Mapping):
+        return {key: _insert_values(piece, values) for key, piece in entry.items()}
+    if isinstance(entry, list):
+        return [_insert_values(piece, values) for piece in entry]
+    if not isinstance(entry, str):
+        return entry
+    if whole := CLAIM_VALUE.fullmatch(entry):
+        return values[choose("values", whole[1], values)]
+    return CLAIM_VALUE.sub(lambda found: str(values[choose("values", found[1], values)]), entry)
+
+
+class Plan:
+    """All figures, tables, claims and runs of a scale, or only the items in `only` with the runs that they need.
+
+    `overrides` are changes to the scale file (`key=value`), `runtime` says how runs are executed.
+    """
+
+    def __init__(
+        self,
+        scale: str,
+        overrides: Iterable[str] = (),
+        runtime: Mapping[str, Any] | None = None,
+        only: Iterable[str] | None = None,
+    ) -> None:
+        self.overrides = tuple(overrides)
+        self.scale: Scale = config.load_scale(scale, self.overrides)
+        self.runtime = dict(runtime or {})
+        self.runs: dict[str, Run] = {}
+        self.items: dict[str, Item] = {}
+        self.claims: dict[str, Claim] = {}  # empty unless an item about claims is included
+        self._ids: dict[tuple[Any, ...], str] = {}  # run ids by paper and grid point
+        self._bases = {key: self._base(key) for key in PAPERS}
+        entries = {group: read_yaml(CONFIGS / group / "items.yaml") for group in (*PAPERS, CLAIMS)}
+        self._refuse_unknown(entries)
+        for paper in PAPERS:
+            self._check_thinning(paper, entries[paper])
+        known = [f"{group}_{key}" for group, own in entries.items() for key in own]
+        wanted = known if only is None else [choose("item", name, known) for name in only]
+        resolved = config.resolver(self.scale)
+        for group, own in entries.items():
+            if chosen := [key for key in own if f"{group}_{key}" in wanted]:
+                self._read_items(group, own, chosen, resolved)
+        self.pilot = {paper: self._pilot_runs(paper) for paper in PAPERS} if only is None else {}  # run ids by cell
+        if only is None:
+            self._tell_idle()
+
+    def _tell_idle(self) -> None:
+        """Print which user-defined `training` settings have no effect, because items or the sweep set other values."""
+        changed = flatten(config.from_dotlist(self.overrides))
+        if self.scale.name not in config.SCALES:
+            own = {paper: {"training": scale.training} for paper, scale in self.scale.papers.items()}
+            changed = flatten(own) | changed
+        for key, value in changed.items():
+            paper, _, name = key.partition(".training.")
+            if (
+                name
+                and not name.startswith("runtime.")
+                and all(flatten(run.identity()).get(name) != value for run in self._of_paper(paper))
+            ):
+                say(f"{key} = {value!r} has no effect: every figure, table and learning-rate sweep sets it itself")
+
+    def _of_paper(self, paper: str) -> list[Run]:
+        return [run for run in self.runs.values() if run.paper == paper]
+
+    def _pilot_runs(self, paper: str, patterns: Sequence[str] = ("*",)) -> dict[str, list[str]]:
+        """Add a paper's learning-rate sweep, i.e. all cells that match a pattern, and return the run ids by cell."""
+        head = self.scale.head
+        cells = [one for one in self.scale.cells[paper] if any(fnmatchcase(one.name, like) for like in patterns)]
+        if cells:
+            lr_sweep.check_seeds(head.pilot_seeds, [*head.seeds, *head.claim_seeds, *head.more_seeds])
+        return {cell.name: [self._add(paper, point) for point in cell.points(head.pilot_seeds)] for cell in cells}
+
+    def _base(self, paper: str) -> RunFactory:
+        """Return the settings shared by a paper's runs. Invalid ones are refused even if nothing is trained."""
+        base = RunFactory(PAPERS[paper], self.scale, self._runtime_of(paper))
+        with inside(f"{paper}.training"):
+            base.run({})
+        return base
+
+    def _runtime_of(self, paper: str) -> dict[str, Any]:
+        """Return the `runtime` settings that runs of this paper have. Refuse one that no paper has."""
+        for name in self.runtime:
+            choose("runtime", name, sorted(runtime_names(*PAPERS)))
+        return {name: value for name, value in self.runtime.items() if name in runtime_names(paper)}
+
+    def _refuse_unknown(self, entries: Mapping[str, Mapping[str, Any]]) -> None:
+        """Raise `SettingError` if the scale changes an item that does not exist."""
+        for paper, own in self.scale.papers.items():
+            for key in own.items:
+                choose(f"{paper}.items", key, entries[paper])
+
+    def _check_thinning(self, paper: str, entries: Mapping[str, Any]) -> None:
+        """Raise `SettingError` if the scale thins experiments by a setting or a value that none of them has."""
+        if not (rules := self.scale.papers[paper].thinning):
+            return
+        grids = [grid for entry in entries.values() for grid in entry.get("experiments", ())]
+        known: dict[str, set[str]] = {"item": {*entries}}
+        for settings in (*(cell.settings for cell in published.read_cells(paper)), *grids):
+            for key, value in settings.items():
+                known.setdefault(key, {"None"}).update(map(str, as_list(value)))
+        with inside(f"{paper}.thinning"):
+            for key, value in (pair for rule in rules for pair in flatten(rule.when).items()):
+                allowed = sorted(known[choose("when", key, known)])
+                for one in as_list(value):
+                    choose(key, f"{one:g}" if isinstance(one, float) else str(one), allowed)
+
+    def _read_items(self, group: str, entries: Mapping[str, Any], chosen: Iterable[str], resolved: Resolved) -> None:
+        """Add the `chosen` items among the `entries` of a group's `items.yaml`, and their runs."""
+        changes = self.scale.papers[group].items if group in PAPERS else {}
+        shared = self._read_claims(resolved) if group == CLAIMS else []
+
+        @functools.cache
+        def read_item(key: str) -> Item:
+            entry = resolved({key: {**entries[key], **changes.get(key, {})}})[str(key)]
+            with inside(f"configs/{group}/items.yaml: {key}"):
+                item = self._plan_item(group, str(key), build(ItemConfig, entry))
+                tables = [read_item(choose("cells_of", name, entries)) for name in item.config.cells_of]
+            cells = [cell for table in tables for cell in table.cells]
+            runs = dict.fromkeys([*shared, *item.runs, *(name for cell in cells for name in cell.runs)])
+            return replace(item, runs=tuple(runs), cells=(*item.cells, *cells))
+
+        self.items |= {f"{group}_{key}": read_item(key) for key in chosen}
+
+    def _plan_item(self, group: str, key: str, item: ItemConfig) -> Item:
+        """Add the runs of an item and return it.
+
+        Its published cells are looked up among the runs of its `needs`. Without `needs`, each cell of a table
+        of accuracies is run; other tables compute their cells.
+        """
+        seeds = self.scale.seeds[: item.seeds]
+        tuning = [*itertools.chain(*self._pilot_runs(group, item.pilot).values())] if item.pilot else []
+        needed = tuning or list(dict.fromkeys(self._add_runs(group, item.needs, seeds, item.regimes)))
+        grids = [] if item.needs else item.experiments
+        experiments = [self._add_experiment(group, key, one, seeds) for grid in grids for one in expand_grid(grid)]
+        cells = [cell for cell in published.read_cells(group) if cell.item == key]
+        if item.needs:
+            cells = self._match_cells(group, cells, needed)
+        elif all(cell.metric == "accuracy" for cell in cells):
+            cells = [replace(cell, runs=self._add_experiment(group, key, cell.settings, seeds)) for cell in cells]
+        runs = dict.fromkeys(itertools.chain(needed, *experiments, *(cell.runs for cell in cells)))
+        return Item(group, key, item, tuple(runs), tuple(cells), experiments.count(()))
+
+    def _add_experiment(
+        self, paper: str, item: str, experiment: Mapping[str, Any], seeds: Sequence[int]
+    ) -> tuple[str, ...]:
+        """Add the runs that stand for one of the paper's experiments at this scale, and return their ids."""
+        own = self.scale.papers[paper]
+        limits = [rule.seeds for rule in own.thinning if matches({**experiment, "item": item}, flatten(rule.when))]
+        if (point := own.translate(experiment)) is None:
+            return ()
+        return tuple(self._add(paper, point | {"seed": seed}) for seed in seeds[: min(limits, default=None)])
+
+    def _match_cells(self, paper: str, cells: Sequence[TableCell], runs: Iterable[str]) -> list[TableCell]:
+        """Return the cells, each with those of the runs that have its settings."""
+        settings = {name: flatten(self.runs[name].identity()) for name in runs} if cells else {}
+        matched = []
+        for cell in cells:
+            wanted = self.scale.papers[paper].translate(cell.settings)
+            found = [name for name, own in settings.items() if wanted is not None and matches(own, wanted)]
+            matched.append(replace(cell, runs=tuple(found)))
+        return matched
+
+    def _read_claims(self, resolved: Resolved) -> list[str]:
+        """Fill `claims` and return the ids of the runs that they need."""
+        head = self.scale.head
+        entries = read_yaml(CONFIGS / "claims.yaml")
+        for name in head.undecided:
+            choose("undecided", name, entries)
+        for paper, own in self.scale.papers.items():
+            known = [key for key, entry in entries.items() if entry["paper"] == paper]
+            entries |= {choose(f"{paper}.claims", key, known): entries[key] | own.claims[key] for key in own.claims}
+        for key, entry in entries.items():
+            with inside(f"configs/claims.yaml: {key}"):
+                claim = build(ClaimConfig, resolved(_insert_values(entry, entry.get("values") or {})))
+                self.claims[str(key)] = self._plan_claim(str(key), claim)
+        return [name for claim in self.claims.values() for name in claim.runs]
+
+    def _plan_claim(self, key: str, claim: ClaimConfig) -> Claim:
+        """Add the runs of a claim and return it, without limits that are the same as a deciding part at this scale."""
+        head = self.scale.head
+        own = self.scale.papers[claim.paper]
+        parts = {name: self._part(name, part) for name, part in claim.parts.items()}
+        deciding = {part.says for part in parts.values() if not part.limit}
+        parts = {name: part for name, part in parts.items() if not (part.limit and part.says in deciding)}
+        if self.scale.cells[claim.paper]:
+            lr_sweep.check_seeds(head.pilot_seeds, claim.seeds)
+        points = (own.translate(experiment) for grid in claim.experiments for experiment in expand_grid(grid))
+        needs = [*claim.needs, *(Need(point) for point in points if point is not None)]
+        added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
+        runs = {name: self.runs[name] for name in added}
+        return Claim(key, claim, parts, runs, () if claim.seeds else head.more_seeds, published.read_cells(claim.paper))
+
+    def _part(self, name: str, entry: Mapping[str, Any]) -> Part:
+        with inside(f"parts.{name}"):
+            return build(Part, entry)
+
+    def _add_runs(
+        self, paper: str, needs: Iterable[Need], seeds: Sequence[int], regimes: Sequence[str] = ()
+    ) -> Iterator[str]:
+        for need in needs:
+            for point in need.points(seeds, self.scale.papers[paper], regimes):
+                yield self._add(paper, point)
+
+    def _add(self, paper: str, point: Mapping[str, Any]) -> str:
+        """Add the run of a grid point if it is new, and return its id."""
+        key = (paper, *sorted((name, str(value)) for name, value in point.items()))
+        if key not in self._ids:
+            run = self._bases[paper].run(point).with_local_data()
+            self._ids[key] = run.id
+            self.runs.setdefault(run.id, run)
+        return self._ids[key]
+
+    def item(self, name: str) -> Item:
+        """Return the item with this name, e.g. `acid_figure_5`."""
+        return self.items[choose("item", name, self.items)]
+
+    @functools.cached_property
+    def wanted_by(self) -> dict[str, list[Item]]:
+        """The items that read each run, keyed by run id, in the plan's order."""
+        readers: dict[str, list[Item]] = {name: [] for name in self.runs}
+        for item in self.items.values():
+            for name in item.runs:
+                readers.setdefault(name, []).append(item)
+        return readers
+
+    def items_of(self, run: str) -> list[str]:
+        """Return the names of the items that read a run."""
+        return [item.name for item in self.wanted_by.get(run, ())]
+
+    @functools.cached_property
+    def batches(self) -> dict[str, Job]:
+        """The jobs by id, for programs written for earlier versions."""
+        return {run.hash[:8]: Job(run.paper, run.hash[:8], (name,)) for name, run in self.runs.items()}
+
+    def batches_of(self, runs: Iterable[str]) -> list[Job]:
+        """Return the jobs that train these runs."""
+        return [batch for batch in self.batches.values() if not {*runs}.isdisjoint(batch.runs)]
+
+    @property
+    def only_shipped(self) -> bool:
+        """Whether nothing is trained and all items are drawn from the shipped results."""
+        return self.runtime.get("reuse") == "shipped"
+
+    @property
+    def runs_of_pilot(self) -> list[str]:
+        """The ids of the runs of the learning-rate sweep."""
+        return [name for cells in self.pilot.values() for runs in cells.values() for name in runs]
+
+    def caption(self, item: Item) -> str:
+        """Return the caption of an item. It begins with the data and the networks of its runs."""
+        runs = [self.runs[name] for name in item.runs]
+        own = item.config
+        if own.paper_setting:
+            first = captions.compare_settings(item.paper, own.paper_setting.strip(), runs, self.scale)
+        else:
+            first = captions.describe_training(item.paper, runs)
+        sentences = [first, captions.note_left_out(item.left_out), own.note, own.caption]
+        return re.sub(r"(?<![\d.])(\d+)\.0(?![\d.]\d|\d)", r"\1", " ".join(" ".join(sentences).split()))
+
+    def describe(self, paper: str | None = None) -> dict[str, Any]:
+        """Return the whole plan as plain values: items, runs with their cost, and totals."""
+        runs = {name: run for name, run in self.runs.items() if paper in (None, run.paper)}
+        costs = {name: run.estimate() for name, run in runs.items()}
+        items = [item for item in self.items.values() if paper in (None, item.paper)]
+        return {
+            "scale": self.scale.name,
+            "about": self.scale.about,
+            "items": [
+                {
+                    "name": i.name,
+                    "kind": i.config.kind,
+                    "label": i.config.label,
+                    "title": i.config.title,
+                    "runs": list(i.runs),
+                }
+                for i in items
+            ],
+            "runs": [
+                {"id": name, "paper": run.paper, "settings": run.identity(), **vars(costs[name])}
+                for name, run in runs.items()
+            ],
+            "total": {
+                "items": len(items),
+                "runs": len(runs),
+                "gradients": sum(cost.gradients for cost in costs.values()),
+                "seconds": round(sum(cost.seconds for cost in costs.values()), 1),
+                "memory_mb": max((cost.memory_mb for cost in costs.values()), default=0),
+            },
+        }
+
+
+PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was preloaded with it
+
+
+def get_plan(scale: str, overrides: Iterable[str], runtime: Mapping[str, Any], only: Iterable[str] | None) -> Plan:
+    """Return the preloaded plan if it has these settings (it may hold more than `only`), else a new `Plan`."""
+    wanted = scale, tuple(overrides), dict(runtime)
+    known = (plan for plan in PRELOADED if (plan.scale.name, plan.overrides, plan.runtime) == wanted)
+    return next(known, None) or Plan(*wanted, only)

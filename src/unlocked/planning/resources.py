@@ -1,0 +1,99 @@
+"""Estimates the cores, memory, time and GPUs that a training job requests from a machine or scheduler."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from unlocked._utils.units import human_bytes, human_time
+from unlocked.errors import SettingError
+from unlocked.papers.run import Run
+
+MEMORY_MARGIN = 2.0  # factor on the estimate, which is accurate to a factor of about two
+TIME_MARGIN = 3.0
+STARTING_MINUTES = 10  # for the first import of torch from a network file system, and for loading the data
+MOST_DAYS = 30  # longest estimated duration of a run that is not refused
+LIMITS = [
+    Path("/sys/fs/cgroup/memory.max"),
+    Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"),
+]  # files with the memory limit of a container or a job
+CPU = Path("/proc/cpuinfo")
+SNAKEMAKE_MB = 500  # memory of Snakemake itself, which runs twice inside a Slurm job (measured: 2 x 240)
+
+
+@dataclass(frozen=True)
+class Resources:
+    """The resources of one job, in the units that Snakemake uses."""
+
+    threads: int  # cores
+    mem_mb: int  # main memory
+    runtime: int  # minutes
+    gpu: int  # 1 if a GPU is needed, which all processes on a machine share
+    tasks: int  # processes of the largest run
+    task_gpus: int  # GPUs of the largest run if every process has its own
+
+
+def estimate_job(runs: Sequence[Run], attempt: int = 1) -> Resources:
+    """Return the resources for a job that trains `runs` one after the other.
+
+    Memory and time grow with every attempt, so that a job that ran out of them can succeed when it is repeated.
+    """
+    costs = [run.estimate() for run in runs]
+    minutes = sum(cost.seconds for cost in costs) / 60
+    return Resources(
+        threads=max((run.processes * run.runtime.threads for run in runs), default=1),
+        mem_mb=SNAKEMAKE_MB + round(attempt * MEMORY_MARGIN * max((cost.memory_mb for cost in costs), default=0)),
+        runtime=attempt * (STARTING_MINUTES + round(TIME_MARGIN * minutes)),
+        gpu=int(any(run.device != "cpu" for run in runs)),
+        tasks=max((run.processes for run in runs), default=1),
+        task_gpus=max((run.processes * (run.device != "cpu") for run in runs), default=0),
+    )
+
+
+def memory_of_machine() -> int:
+    """Return how much main memory this process and its children may use, in bytes."""
+    import psutil
+
+    texts = (path.read_text().strip() for path in LIMITS if path.is_file())
+    return min([psutil.virtual_memory().total, *(int(text) for text in texts if text.isdigit())])
+
+
+def has_bfloat16(kind: str) -> bool:
+    """Return whether a device of this machine (`cpu`, `cuda`, `cuda:1`, ...) supports bfloat16 in hardware."""
+    if kind != "cpu":
+        from unlocked.planning import gpus  # imports torch
+
+        return gpus.has_bfloat16(gpus.index_of(kind))
+    return not CPU.is_file() or bool(re.search(r"\b(avx512_bf16|amx_bf16|bf16)\b", CPU.read_text()))
+
+
+def refuse_excess(run: Run, processes: int) -> None:
+    """Raise `SettingError` if this machine cannot train a run in reasonable time.
+
+    Refused are bfloat16 without hardware support, which is about ten times as slow, and runs that need more threads or
+    memory than the machine has or more than `MOST_DAYS`. `processes` is the number of the run's processes on this
+    machine.
+    """
+    if getattr(run.runtime, "precision", "float32") == "bfloat16" and not has_bfloat16(run.device):
+        right = "this machine has no units for it, and would take about ten times as long as with float32"
+        raise SettingError("runtime.precision", "bfloat16", f"{right}: use float32, or --runtime force=true")
+    cost = run.estimate()
+    have = memory_of_machine()
+    cores = os.cpu_count() or 1
+    need = cost.memory_mb * 2**20 * processes / run.processes
+    force = "or --runtime force=true"
+    if run.runtime.threads > cores:
+        raise SettingError(
+            "runtime.threads", run.runtime.threads, f"this machine has {cores} cores: use as many, {force}"
+        )
+    if need > have:
+        right = (
+            f"takes about {human_bytes(need)} of memory, this machine has {human_bytes(have)}: make it smaller, {force}"
+        )
+        raise SettingError("run", run.id, right)
+    if cost.seconds > MOST_DAYS * 86400:
+        right = f"takes about {human_time(cost.seconds)}, more than {MOST_DAYS} days: make it smaller, {force}"
+        raise SettingError("run", run.id, right)

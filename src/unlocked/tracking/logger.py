@@ -1,0 +1,349 @@
+"""Copies the history of each run to Weights & Biases (W&B), offline by default.
+
+During training, W&B stores its files next to those of the run, in `<run_id>.wandb/`. They move into the record when
+both are complete. If anything fails in W&B, one line says so and the run continues without it.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import json
+import math
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from unlocked._utils.console import say
+from unlocked.errors import choose, one_line
+from unlocked.papers.run import Run, Runtime
+from unlocked.store.integrity import unseal_summary
+from unlocked.store.provenance import describe_process
+from unlocked.store.record import Record, partial_folder
+
+THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B
+SECONDS_TO_UPLOAD = 120  # time limit at the end of a run; the rest stays on disk and can be uploaded later
+# Settings of W&B. Listing the installed packages would take 0.2 s per run.
+OWN = {"x_save_requirements": False, "console": "off", "silent": True}
+# For finished runs: W&B would record the present machine and checkout, not those of the run, in 0.1 s each.
+OVER = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": True, "x_disable_stats": True}
+TAGGED = ("method", "target", "guess")  # settings that become tags
+MODES = {"": Runtime.wandb, "run": "online", "shared": "online", "dryrun": "offline"}  # for other values of WANDB_MODE
+TRUE = ("true", "1", "yes", "on")
+LONGEST_ID = 64  # characters in W&B's ids and tags
+LONGEST_NAME = 128  # in its names of groups and artifacts
+RESERVED = r"[:;,#?/'\\%]|\s+$"  # not allowed in ids
+DELETED = re.compile("created and deleted|Duplicate entry")  # how new and old servers refuse the id of a deleted run
+RETRAINED = "history:retrained"  # tags of runs that were shipped without their histories
+NO_HISTORY = "history:none"
+NOTES = {
+    RETRAINED: "Trained again for its curves, on another processor. Tables and verdicts use the first training.",
+    NO_HISTORY: "Only settings and final values are known, from runs.csv.",
+}
+
+
+class Mirror:
+    """Sends a history to W&B as it grows.
+
+    All runs of a process share one background thread for this, so that trainings do not wait for W&B.
+    """
+
+    def __init__(self, run: Run, folder: Path, items: Iterable[str]) -> None:
+        self.run = run
+        self.folder = folder
+        self.items = items
+        self.begun = False
+        self.sent = 0
+        self._wandb: Any = None
+        self._wanted = run.runtime.wandb != "disabled"
+
+    def send(self, rows: Sequence[Mapping[str, Any]], continued: bool = False) -> None:
+        """Send the rows that were added to a history since the last call.
+
+        `continued` says that the training resumed from a checkpoint. The first call then sends all earlier rows again,
+        because W&B may have lost some.
+        """
+        if not self.begun:
+            self._later(self._start, continued)
+        self._later(self._log, rows[self.sent :])
+        self.begun = True
+        self.sent = len(rows)
+
+    def close(self, exit_code: int, final: Mapping[str, Any]) -> None:
+        """Set the final values of the W&B run and end it. Blocks until W&B has written everything."""
+        if self.begun and (last := self._later(self._finish, exit_code, final)) is not None:
+            last.result()
+
+    def _later(self, call: Callable[..., None], *arguments: Any) -> Future[None] | None:
+        return THREAD.submit(self._tracked, call, *arguments) if self._wanted else None
+
+    def _tracked(self, call: Callable[..., None], *arguments: Any) -> None:
+        """Call a function that uses W&B. If it fails, print one line and stop using W&B for this run."""
+        try:
+            if self._wanted:
+                call(*arguments)
+        except Exception as error:
+            say(f"{self.folder.name} is not mirrored to W&B ({one_line(error)}); its record is complete")
+            self._wanted = False
+
+    def _start(self, continued: bool) -> None:
+        self._wanted = (mode := mode_of(self.run.runtime)) != "disabled"
+        if self._wanted:
+            self._wandb = start_wandb(self.run, self.folder, self.items, mode, continued)
+
+    def _log(self, rows: Sequence[Mapping[str, Any]]) -> None:
+        for step, values in by_step(rows).items():
+            self._wandb.log(values, step=step)
+
+    def _finish(self, exit_code: int, final: Mapping[str, Any]) -> None:
+        self._wandb.summary.update(dict(final))
+        complete = finish_run(self._wandb, exit_code)
+        kept = move_into_record(self.folder)
+        if not complete:
+            place = kept / Path(self._wandb.settings.sync_dir).name
+            say(
+                f"{self.folder.name}: the upload to W&B is incomplete; continue it: wandb sync --include-online {place}"
+            )
+
+
+def finish_run(opened: Any, exit_code: int) -> bool:
+    """End a W&B run and return whether it finished within the time limit for uploads."""
+    try:
+        opened.finish(exit_code=exit_code)
+    except TimeoutError:
+        return False
+    return True
+
+
+def working_folder(folder: Path) -> Path:
+    """Return the folder where W&B stores the files of a run during training."""
+    return folder.with_name(f"{folder.name}.wandb")
+
+
+def move_into_record(folder: Path) -> Path:
+    """Move W&B's files into the run's record and return the folder that contains them.
+
+    They stay where they are if the run has no record yet, or if the record already contains W&B files.
+    """
+    own = working_folder(folder)
+    place = folder / "wandb"
+    if not (folder / "summary.json").is_file() or place.exists():
+        return own / "wandb"
+    (own / "wandb").rename(place)
+    own.rmdir()
+    return place
+
+
+def mode_of(runtime: Runtime) -> str:
+    """Return `online`, `offline` or `disabled`.
+
+    This is the run's setting or, if that has its default value, what W&B's environment variables say.
+    """
+    if runtime.wandb != Runtime.wandb:
+        return runtime.wandb
+    if os.environ.get("WANDB_DISABLED", "").lower() in TRUE:
+        return "disabled"
+    asked = os.environ.get("WANDB_MODE", "").lower()
+    return MODES.get(asked) or choose("WANDB_MODE", asked, ("online", "offline", "disabled", "dryrun"))
+
+
+def destination(project: str | None, entity: str | None) -> dict[str, str | None]:
+    """Return the W&B entity and project for runs. Without a setting, W&B's environment variables apply."""
+    if project in (None, Runtime.wandb_project):
+        project = os.environ.get("WANDB_PROJECT") or Runtime.wandb_project
+    return {"entity": entity or os.environ.get("WANDB_ENTITY"), "project": project}
+
+
+def fit_name(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED) -> str:
+    """Return a name as W&B accepts it, by default as an id. A name that it accepts already is not changed.
+
+    Others lose what matches `forbidden` and their end, and get a hash of the whole name, so that they stay distinct.
+    """
+    allowed = re.sub(forbidden, "", name)
+    if allowed == name and len(name) <= longest:
+        return name
+    return f"{allowed[: longest - 9]}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
+
+
+def fit_tag(tag: str) -> str:
+    """Return a tag as W&B accepts it. Names of scales and items can make it too long."""
+    return fit_name(tag, forbidden="")
+
+
+def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, continued: bool) -> Any:
+    """Open the W&B run of a training. A resumed training keeps its earlier id, unless that run was deleted."""
+    online = mode == "online" and is_reachable()
+    name = id_of(run, folder, continued)
+    if not online:
+        for older in (
+            working_folder(folder),
+            partial_folder(folder) / "wandb",
+        ):  # the second is that of 0.1.0; all is sent again
+            shutil.rmtree(older, ignore_errors=True)
+    working_folder(folder).mkdir(parents=True, exist_ok=True)
+    tags = tags_of(run, items, describe_process()["commit"])
+    own = {"x_disable_stats": not run.runtime.wandb_system}
+    begin = functools.partial(
+        open_run, run, tags, own, dir=working_folder(folder), mode="online" if online else "offline"
+    )
+    try:
+        return begin(id=name, resume="allow" if online and continued else None)
+    except Exception as error:
+        if not (continued and DELETED.search(str(error))):
+            raise
+    return begin(id=id_of(run, folder, continued=False))
+
+
+def replay(one: Record, items: Iterable[str], mark: str = "", *, new_id: bool = False) -> Path:
+    """Create the offline W&B run of a finished run from its record, and return its folder.
+
+    The W&B id is derived from the recorded results, so repeated calls create the same W&B run; with `new_id` it is
+    random. The run is written in a temporary folder, so that a killed process leaves no incomplete one. `mark` is an
+    additional tag, a key of `NOTES`.
+    """
+    run = one.run
+    summary = unseal_summary(one.summary)
+    known = hashlib.sha256(json.dumps(summary, sort_keys=True).encode()).hexdigest()
+    name = fit_name(f"{run.id}-{secrets.token_hex(4) if new_id else known[:8]}")
+    tags = tags_of(run, items, summary["provenance"]["commit"]) + [mark] * bool(mark)
+    (place := working_folder(one.folder) / "wandb").mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=".", dir=one.folder.parent) as draft:
+        opened = open_run(run, tags, OVER, id=name, notes=NOTES.get(mark), dir=draft, mode="offline")
+        for step, values in by_step(one.history.to_dict("records")).items():
+            opened.log(values, step=step)
+        opened.summary.update({"status": summary["status"], **summary["metrics"]})
+        opened.finish()
+        made = Path(opened.settings.sync_dir)
+        shutil.rmtree(place / made.name, ignore_errors=True)  # the same run, made in the same second
+        for path in made.parent.iterdir():
+            path.replace(place / path.name)
+    return move_into_record(one.folder) / made.name
+
+
+def id_of(run: Run, folder: Path, continued: bool) -> str:
+    """Return the W&B id of a run, made of the run's id and the time at which its training began.
+
+    The time makes the id new for every training: for an id that W&B's server knows already, it accepts only later steps
+    and drops the others. A resumed training keeps its id.
+    """
+    if "WANDB_SWEEP_ID" in os.environ:
+        return os.environ["WANDB_RUN_ID"]  # set by the agent of a W&B sweep
+    earlier = sorted(working_folder(folder).glob("wandb/*run-*/run-*.wandb")) if continued else []
+    return fit_name(earlier[-1].stem.removeprefix("run-") if earlier else f"{run.id}-{int(time.time()):x}")
+
+
+def open_run(run: Run, tags: list[str], own: Mapping[str, Any], **more: Any) -> Any:
+    """Open a W&B run with the name and the settings of `run`. Runs that differ only in the seed share a group.
+
+    `own` are settings of W&B, `more` are arguments of `wandb.init`.
+    """
+    import wandb
+
+    settings = run.identity()
+    opened = wandb.init(
+        name=run.id,
+        group=group_of(run),
+        job_type=run.study,
+        tags=tags,
+        config=settings,
+        reinit="create_new",  # allows several W&B runs at once
+        settings=wandb.Settings(finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN, **own),
+        **more | destination(run.runtime.wandb_project, run.runtime.wandb_entity),
+    )
+    axis = "epoch" if "epochs" in settings.get("optim", {}) else "virtual_time"
+    for name in ("epoch", "virtual_time"):
+        opened.define_metric(name)
+    opened.define_metric("*", step_metric=axis)
+    return opened
+
+
+@functools.cache
+def share_wandb() -> subprocess.Popen[str]:
+    """Start W&B's background process for this process and its forks.
+
+    Otherwise each fork would take a second to start its own. The process ends when this process and all its forks have
+    ended, because they keep its standard input open.
+    """
+    code = "import os, sys, wandb; wandb.setup(); print(os.environ['WANDB_SERVICE'], flush=True); sys.stdin.read()"
+    holder = subprocess.Popen([sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    os.environ["WANDB_SERVICE"] = holder.stdout.readline().strip()  # type: ignore[union-attr]
+    return holder
+
+
+def group_of(run: Run) -> str:
+    """Return the group name of runs that differ only in the seed, e.g. `acid-ring-n64-r1-1a2b`."""
+    return fit_name(f"{run.slug()}-{replace(run, seed=0).hash[:4]}", LONGEST_NAME, "")
+
+
+def tags_of(run: Run, items: Iterable[str], commit: str | None) -> list[str]:
+    """Return the tags of a run.
+
+    They look like `paper:acid`, `scale:quick`, `seed:0`, `method:acid`, `item:acid_figure_1`, `commit:0123abcd`.
+    """
+    settings = run.identity()
+    tags = {"paper": run.paper, "scale": run.scale, "seed": run.seed}
+    tags |= {key: settings[key] for key in TAGGED if key in settings}
+    own = [f"{key}:{value}" for key, value in tags.items()]
+    own += [*(f"item:{name}" for name in items), f"commit:{(commit or 'unknown')[:12]}"]
+    return [*map(fit_tag, own)]
+
+
+def by_step(rows: Iterable[Mapping[str, Any]]) -> dict[int, dict[str, Any]]:
+    """Convert the rows of a history to what W&B logs: a dict of values for each step.
+
+    Each block has a metric of its own, and the values of all workers become one histogram.
+    """
+    import wandb
+
+    found: dict[int, dict[str, Any]] = {}
+    workers: dict[tuple[int, str], list[float]] = {}
+    for row in rows:
+        values = found.setdefault(row["step"], {"epoch": row["epoch"], "virtual_time": row["virtual_time"]})
+        if row["index"] >= 0 and row["metric"].startswith("worker_"):
+            workers.setdefault((row["step"], row["metric"]), []).append(row["value"])
+        else:
+            values[row["metric"] if row["index"] < 0 else f"{row['metric']}/{row['index']}"] = row["value"]
+    for (step, metric), values_of in workers.items():
+        if numbers := list(filter(math.isfinite, values_of)):
+            found[step][metric] = wandb.Histogram(numbers, num_bins=20)
+    return found
+
+
+@functools.cache
+def is_reachable() -> bool:
+    """Return whether W&B's server can be reached and an API key is set. If not, print the reason.
+
+    Without this check, W&B would retry for a long time if there is no server and then store nothing, and it would wait
+    for input if there is no key.
+    """
+    import wandb
+
+    url = wandb.setup(wandb.Settings(silent=True)).settings.base_url  # silent: does not prompt on a terminal
+    try:
+        with suppress(urllib.error.HTTPError):  # an HTTP error is an answer, too
+            urllib.request.urlopen(url, timeout=10).close()
+    except (OSError, ValueError) as error:
+        return offline(f"W&B at {url} cannot be reached ({error})")
+    try:
+        wandb.Api()
+    except Exception as error:
+        return offline(f"there is no key for W&B at {url} ({one_line(error)})")
+    return True
+
+
+def offline(reason: str) -> bool:
+    say(f"{reason}; runs are kept offline, upload them later with `wandb sync`")
+    return False

@@ -1,0 +1,113 @@
+"""Writes one W&B run per scale that summarises it: figures as images, tables, verdicts, and a table of all runs.
+
+Its input artifacts describe the data sets, its output artifact contains the results as files.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from unlocked.analysis import claims
+from unlocked.errors import DataError
+from unlocked.report.sources import METRICS, Sources, show
+from unlocked.tracking import sync
+from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag
+
+VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
+KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
+MOST_IDS = 100  # that are tried for the summary run of a scale
+
+
+def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"] = "online") -> None:
+    """Write the summary run.
+
+    A later call updates the run and adds a version of its artifact.
+    """
+    import wandb
+
+    scale = sources.plan.scale.name
+    folder = sources.results / sources.plan.scale.name
+    folder.mkdir(parents=True, exist_ok=True)
+    name, exists = _id_in_project(sources, to) if mode == "online" else (_id(scale), False)
+    run = wandb.init(
+        entity=to["entity"] or None,
+        project=to["project"],
+        mode=mode,
+        dir=folder,
+        id=name,
+        name=f"summary, {scale}",
+        job_type="summary",
+        tags=["summary", fit_tag(f"scale:{scale}")],
+        resume="allow" if exists else None,
+        settings=wandb.Settings(
+            x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN
+        ),
+    )
+    shown = [show(item, sources) for item in sources.plan.items.values()]
+    run.log({own["name"]: media(own) for own in shown if own["built"]} | {"runs": runs(sources)})
+    take = run.use_artifact if mode == "online" else run.log_artifact  # offline runs cannot have input artifacts
+    for data in data_sets(sources):
+        take(data)
+    results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.about)
+    figures = sources.found(scale)
+    for path in sorted(path for path in figures.rglob("*") if path.suffix in KEPT):
+        results.add_file(str(path), name=str(path.relative_to(figures)))
+    run.log_artifact(results)
+    judged = claims.read(sources.verdicts).itertuples()
+    run.summary.update({f"verdict/{row.id}": row.claim_verdict for row in judged})
+    run.finish()
+
+
+def _id(scale: str, number: int = 1) -> str:
+    """Return the id of a scale's first summary run, or of one that follows deleted ones."""
+    return fit_name(f"{sync.SUMMARY}{number if number > 1 else ''}-{scale}")
+
+
+def _id_in_project(sources: Sources, to: dict[str, str]) -> tuple[str, bool]:
+    """Return the id for the scale's summary run, and whether the project has it. Ids of deleted runs are skipped."""
+    import wandb
+
+    to = to | {"entity": to["entity"] or wandb.Api().default_entity}
+    names = [_id(sources.plan.scale.name, number) for number in range(1, MOST_IDS + 1)]
+    there = sync.fetch_states(sources, to)
+    free = (name for name in names if not sync.is_deleted(name, to))
+    if name := next(filter(there.__contains__, names), None) or next(free, None):
+        return name, name in there
+    raise DataError(f"W&B refuses {MOST_IDS} ids for the summary run as deleted: use a new project")
+
+
+def _artifact_name(name: str) -> str:
+    """Return the name of a data set as W&B accepts it for an artifact."""
+    return fit_name(name, LONGEST_NAME, r"[^A-Za-z0-9_.-]")
+
+
+def runs(sources: Sources) -> Any:
+    """Return a table of all runs with known results: their final values, and the settings in which they differ."""
+    import wandb
+
+    known = sources.runs.runs
+    settings = sources.settings_of(known.index)
+    settings = settings.loc[:, settings.astype(str).nunique() > 1]
+    table = known.reindex(index=settings.index, columns=list(VALUES)).join(settings).rename_axis("run").reset_index()
+    table = table.astype(object).where(table.notna(), None)
+    return wandb.Table(columns=list(table), data=table.to_numpy().tolist(), allow_mixed_types=True)
+
+
+def data_sets(sources: Sources) -> list[Any]:
+    """Return an artifact for each data set that was used, with its source and checksum, but without the data."""
+    import wandb
+
+    known = sources.runs.runs.reindex(columns=["data.name", "data_source", "data_checksum"])
+    return [
+        wandb.Artifact(_artifact_name(name), type="dataset", metadata={"source": source, "checksum": checksum})
+        for name, source, checksum in known.dropna().drop_duplicates("data.name").itertuples(index=False)
+    ]
+
+
+def media(shown: dict[str, Any]) -> Any:
+    """Return an item as a W&B table or image."""
+    import wandb
+
+    if table := shown["table"]:
+        return wandb.Table(columns=list(table.columns), data=[list(row) for row in table.rows])
+    return wandb.Image(str(shown["picture"]["path"]), caption=shown["title"])

@@ -1,0 +1,230 @@
+"""`unlocked doctor`: what this machine can run, what is missing and how to get it, and what each scale would cost here.
+
+Costs are the plan's estimates, corrected by the speed of this machine: a few gradients are timed here and compared with
+the times that the estimates assume.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+import shutil
+import subprocess
+import sys
+import time
+import timeit
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from importlib import metadata
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+import psutil
+import torch
+
+from unlocked import launcher
+from unlocked._utils import paths
+from unlocked._utils.units import human_bytes, human_time
+from unlocked.errors import DataError, one_line
+from unlocked.fingerprint import source_index
+from unlocked.papers import PAPERS
+from unlocked.papers.run import OVERHEAD
+from unlocked.planning import gpus
+from unlocked.planning.config import ROOT, SCALES
+from unlocked.planning.plan import Plan
+from unlocked.store.integrity import closest_existing
+from unlocked.vision import data, models
+
+CLUSTER = "snakemake-executor-plugin-slurm"
+PACKAGES = ("torch", "torchvision", "snakemake", "wandb", CLUSTER)
+SHARED = Path("/dev/shm")
+SHARED_GB = 1  # recommended size: enough for the images of CIFAR-10
+FREE_GB = 10  # recommended free disk space: the environment alone takes 6 GB
+RECORD_MB = 0.1  # size of a finished run's record, including its offline W&B run
+# Gradients that are timed, as (network, data set, pixels, batch size). In the first, overhead dominates; in the second,
+# arithmetic does, as at the larger scales.
+CALIBRATION = {"quick": ("mlp", "digits", 8, 8), "reduced": ("conv", "fashion_mnist", 14, 64)}
+REFERENCE = {"quick": 1.4e-4, "reduced": 4.9e-3}  # seconds per gradient on the CPU behind the plan's estimates
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One line of the report. `advice` is set only if there is a problem, and says what to do about it."""
+
+    topic: str
+    text: str
+    advice: str = ""
+
+    def __str__(self) -> str:
+        mark, end = ("!", f": {self.advice}") if self.advice else (" ", "")
+        return f"{mark} {self.topic:<32} {self.text}{end}"
+
+
+def examine(root: Path, results: Path) -> Iterator[Finding]:
+    """Check everything on this machine that the workflow depends on.
+
+    Data sets are looked for, but neither downloaded nor verified.
+    """
+    tested = (3, 11) <= sys.version_info[:2] <= (3, 13)
+    yield Finding("python", platform.python_version(), "" if tested else "use Python 3.11 to 3.13")
+    locked = dict(re.findall(r"^([\w.-]+)==([\w.]+)", (ROOT / "requirements.lock").read_text(), re.MULTILINE))
+    yield from (check_version(name, locked.get(name)) for name in PACKAGES)
+    yield Finding("cores", f"{usable_cores()} usable of {os.cpu_count()}")
+    memory = psutil.virtual_memory()
+    yield Finding("memory", f"{human_bytes(memory.total)}, {human_bytes(memory.available)} free")
+    yield _gpu()
+    for name in data.DATASETS:
+        try:
+            yield Finding(f"data {name}", data.source(name, root))
+        except DataError as error:
+            yield Finding(f"data {name}", "not found", one_line(error))
+    yield check_slurm()
+    yield check_storage(results)
+    yield from check_surroundings()
+
+
+def _gpu() -> Finding:
+    """Name the GPUs, and say why torch cannot use some of them."""
+    if not gpus.count():
+        return Finding(
+            "gpu", "none that torch can use; the quick and reduced scales run without", gpus.driver_problem()
+        )
+    try:
+        found = [torch.cuda.get_device_properties(index) for index in range(gpus.count())]
+    except RuntimeError as error:
+        return Finding("gpu", "CUDA does not start", one_line(error))
+    names = "; ".join(f"{gpu.name}, {human_bytes(gpu.total_memory)}" for gpu in found)
+    problems = "; ".join(filter(None, map(_gpu_problem, range(len(found)))))
+    return Finding("gpu", f"{names}; one training at a time, or --resources gpu=N", problems)
+
+
+def _gpu_problem(index: int) -> str:
+    """Return why nothing can be computed on a GPU, e.g. because it is taken or full; an empty string if it works."""
+    if problem := gpus.kernel_problem(index):
+        return problem
+    try:
+        torch.ones(1, device=f"cuda:{index}").sum().item()
+    except RuntimeError as error:
+        return f"GPU {index} fails with {one_line(error)[:120]!r}"
+    return ""
+
+
+def check_surroundings() -> Iterator[Finding]:
+    """Report unusual properties of this machine's setup, and their consequences."""
+    if str(paths.HOME) in os.environ.get("HOME", "") + os.environ.get("XDG_CACHE_HOME", ""):
+        yield Finding("home", "none that can be written", f"caches go to {paths.HOME} in the current folder; set HOME")
+    if SHARED.is_dir() and (size := shutil.disk_usage(SHARED).total) < SHARED_GB * 1e9:
+        advice = "runs of processes share their images there: docker run --shm-size=8g, or mount it larger"
+        yield Finding("shared memory", f"{human_bytes(size)} in {SHARED}", advice)
+    if paths.SOURCE is not None and not os.access(paths.SOURCE, os.W_OK):
+        yield Finding("checkout", "cannot be written", f"call {sys.prefix}/bin/unlocked in a folder of yours")
+    if paths.SOURCE is not None and paths.SOURCE.stat().st_uid != os.getuid():
+        advice = f"git asks you for `git config --global --add safe.directory {paths.SOURCE}`"
+        yield Finding("owner", "the checkout belongs to another user", advice)
+    if paths.SOURCE is not None and source_index.git("rev-parse", "HEAD") is None:
+        yield Finding("commit", "the code is in no repository of its own", "records name no commit: git clone it")
+    if (here := launcher.set_rank_variables()) is not None:
+        advice = "trainings wait for the others: to train alone, unset RANK, or start it without srun"
+        yield Finding("ranks", f"this is process {here.rank} of {here.size}", advice)
+
+
+def check_version(name: str, locked: str | None) -> Finding:
+    """Check whether a package is installed, in the version `locked` of `requirements.lock`."""
+    try:
+        here = metadata.version(name)
+    except metadata.PackageNotFoundError:
+        where = "needed on a cluster only: " if name == CLUSTER else ""
+        return Finding(name, "not installed", f"{where}pip install {name}{f'=={locked}' if locked else ''}")
+    same = locked in (None, here.partition("+")[0])
+    return Finding(name, here, "" if same else f"the lock has {locked}: numbers may differ in the last digits")
+
+
+def usable_cores() -> int:
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+
+
+def check_slurm() -> Finding:
+    if shutil.which("sbatch") is None:
+        return Finding("slurm", "not found: everything runs on this machine")
+    try:
+        done = subprocess.run(["sinfo", "--noheader"], capture_output=True, text=True, timeout=20, check=True)
+        return Finding("slurm", f"{done.stdout.split()[0]}: see docs/cluster.md")
+    except (OSError, subprocess.SubprocessError, IndexError):
+        return Finding("slurm", "installed, does not answer", "start slurmctld, or ask the cluster's administrators")
+
+
+def check_storage(results: Path) -> Finding:
+    """Check whether results can be written, and whether there is enough free space."""
+    place = closest_existing(results)
+    free = shutil.disk_usage(place).free
+    advice = f"free {FREE_GB} GB" if free < FREE_GB * 1e9 else ""
+    if not os.access(place, os.W_OK):
+        advice = f"{place} cannot be written: choose --config results=..."
+    return Finding("disk", f"{human_bytes(free)} free for {results}", advice)
+
+
+def gradient_seconds(name: str, dataset: str, size: int, batch: int, device: str) -> float:
+    """Return the shortest time of a gradient with one thread, in seconds; on a CPU, the CPU time of this process."""
+    about = data.DATASETS[dataset]
+    net = models.build(name, classes=about.classes, channels=about.channels, size=size, seed=0).to(device)
+    images = torch.zeros(batch, about.channels, size, size, device=device)
+    labels = torch.zeros(batch, dtype=torch.long, device=device)
+    step = "net.zero_grad(); torch.nn.functional.cross_entropy(net(images), labels).backward()"
+    wait = f"torch.cuda.synchronize({device!r})"
+    step, clock = (step, time.process_time) if device == "cpu" else (f"{step}; {wait}", time.time)
+    torch.set_num_threads(1)
+    timer = timeit.Timer(step, timer=clock, globals={"net": net, "images": images, "labels": labels, "torch": torch})
+    number, _ = timer.autorange()  # enough repetitions for 0.2 s
+    return min(timer.repeat(5, number)) / number
+
+
+def costs(plan: Plan, factor: float, device: str) -> Iterator[dict[str, Any]]:
+    """Estimate the cost of each paper's runs here, if a gradient takes `factor` times as long as the plan assumes."""
+    at_once = usable_cores() if device == "cpu" else 1
+    for paper in PAPERS:
+        runs = [run.estimate() for run in plan.runs.values() if run.paper == paper]
+        hours = [factor * run.seconds / 3600 for run in runs]
+        memory = at_once * max((run.memory_mb for run in runs), default=0)
+        yield {
+            "scale": plan.scale.name,
+            "paper": paper,
+            "runs": len(runs),
+            "hours": sum(hours),  # computing time on one core or GPU
+            "wall_hours": max(sum(hours) / at_once, max(hours, default=0)),  # at least the longest run
+            "disk_mb": RECORD_MB * len(runs) + memory,  # records, and one checkpoint per running job
+            "memory_mb": memory,
+        }
+
+
+def build_report(root: Path, results: Path) -> dict[str, Any]:
+    """Return the whole report as plain values: the findings, and the cost of every scale."""
+    working = (f"cuda:{index}" if index else "cuda" for index in range(gpus.count()) if not _gpu_problem(index))
+    device = next(working, "cpu")
+    # On a GPU, networks as small as these cost only the fixed overhead per gradient.
+    expected = REFERENCE if device == "cpu" else dict.fromkeys(REFERENCE, OVERHEAD["cuda"])
+    slowness = {name: gradient_seconds(*net, device) / expected[name] for name, net in CALIBRATION.items()}
+    plans = [Plan(scale, (), {"device": device}) for scale in SCALES]
+    rows = [row for plan in plans for row in costs(plan, slowness.get(plan.scale.name, slowness["reduced"]), device)]
+    findings = [asdict(one) for one in examine(root, results)]
+    return {"findings": findings, "device": device, "slowness": slowness, "costs": rows}
+
+
+def as_text(found: dict[str, Any]) -> str:
+    """Format the report as text: one line per finding, then the table of costs."""
+    slow = ", ".join(f"{value:.2f} ({name})" for name, value in found["slowness"].items())
+    unit = "core" if found["device"] == "cpu" else "GPU"
+    costs = pd.DataFrame(found["costs"])
+    costs["computing"], costs["in all"] = (costs[name].mul(3600).map(human_time) for name in ("hours", "wall_hours"))
+    costs["disk"], costs["memory"] = (costs[name].mul(1e6).map(human_bytes) for name in ("disk_mb", "memory_mb"))
+    shown = ["scale", "paper", "runs", "computing", "in all", "disk", "memory"]
+    lines = [
+        *(str(Finding(**one)) for one in found["findings"]),
+        "",
+        f"seconds per gradient, against the machine that the plan was measured on: {slow}",
+        "",
+        f"what a scale would cost here, to a factor of two; computing: on one {unit}",
+        costs[shown].to_string(index=False),
+    ]
+    return "\n".join(lines)

@@ -1,0 +1,307 @@
+"""Functions for the Snakefile: they read settings and provide the targets, inputs and parameters of its rules.
+
+They are here so that tests can call them. Snakemake imports this module at every start, so it imports neither torch nor
+pandas.
+"""
+
+from __future__ import annotations
+
+import errno
+import functools
+import os
+import re
+import shlex
+import shutil
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from unlocked import fingerprint
+from unlocked._utils import paths
+from unlocked._utils.console import say
+from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
+from unlocked.papers import PAPERS
+from unlocked.papers.run import Run
+from unlocked.planning import config, published
+from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.resources import Resources, estimate_job
+from unlocked.settings import Settings, build, dotted, setting
+from unlocked.store.integrity import closest_existing, refuse_impossible
+from unlocked.workflow import snakemake_patches, targets, terminal
+from unlocked.workflow.progress import Progress, what_to_open
+from unlocked.workflow.scheduling import Call
+
+STARTED = time.time()
+FULL_BYTES = 2**20  # free space below which a disk counts as full
+OF_TRAININGS = ("items", "claims", "training", "regimes", "pilot")  # parts of a scale that `settings_digest` leaves out
+SHORT = 0.1  # runs shorter than this fraction of `job_minutes` can share a job
+NO_BRACES = r"[^{}]+"  # for folder names, because Snakemake reads braces as wildcards
+TRUTH = {"true": True, "false": False}  # Snakemake passes these words of a command line on as text
+
+
+@dataclass(frozen=True)
+class WorkflowSettings(Settings):
+    """Settings for `--config`, besides those for how runs are executed."""
+
+    scale: str = setting("quick", "name of a file in `configs/scales`: quick, reduced, photographs, gpu, paper")
+    set: tuple[str, ...] = setting((), "changes to the scale's settings, e.g. 'seeds=[0] acid.training.optim.lr=0.05'")
+    results: str = setting("results", "folder for the run records; its name must not contain braces", pattern=NO_BRACES)
+    figures: str = setting(
+        "paper_figures", "folder for the tables and figures; its name must not contain braces", pattern=NO_BRACES
+    )
+    wandb_upload: bool = setting(False, "whether `wandb_report` uploads runs and reports to W&B, if an API key is set")
+    log: str = setting(
+        "brief", "what the terminal shows: a progress bar (brief) or all of Snakemake's log", names=("brief", "full")
+    )
+
+
+@dataclass(frozen=True)
+class Setup:
+    """The plan of a workflow and the folders for its results."""
+
+    plan: Plan
+    results: Path
+    figures: Path
+    wandb_upload: bool
+    log: str = "brief"
+
+    @classmethod
+    def read_or_exit(cls, values: Mapping[str, Any]) -> Setup:
+        """Create the setup from Snakemake's `config`.
+
+        If a setting or a published value is invalid, print one line and end Snakemake.
+        """
+        values = {key: TRUTH.get(value, value) if isinstance(value, str) else value for key, value in values.items()}
+        runtime = {key: value for key, value in values.items() if key not in dotted(WorkflowSettings)}
+        given = {key: value for key, value in values.items() if key not in runtime}
+        if isinstance(given.get("set", 0), str | None):  # None if `set=` has no value
+            given["set"] = [*filter(None, re.split(r"\s+(?![^\[]*\])", given["set"] or ""))]
+        try:
+            for key in runtime:
+                if key.partition(".")[0] in {*PAPERS, *dotted(config.ScaleHead)}:
+                    raise SettingError("--config", key, f'is a setting of the scale: --config set="{key}=..."')
+                choose("--config", key, sorted(dotted(WorkflowSettings) | config.runtime_names(*PAPERS)))
+            own = build(WorkflowSettings, given)
+            for paper in PAPERS:
+                published.read_user_values(paper)
+            results = Path(own.results)
+            figures = Path(own.figures)
+            for folder in (results, figures):
+                refuse_impossible(folder)
+            return cls(Plan(own.scale, own.set, runtime), results, figures, own.wandb_upload, own.log)
+        except (SettingError, DataError, StorageError) as error:
+            sys.exit(f"unlocked: {error}")
+
+    def options(self, *more: object, runtime: bool = True) -> str:
+        """Return this setup as options of the `unlocked` command, followed by the arguments `more`.
+
+        `runtime` says whether to include the settings for how runs are executed. They are always included if only
+        shipped results are used.
+        """
+        all_values = runtime or self.plan.only_shipped
+        values = [f"{key}={value}" for key, value in self.plan.runtime.items() if all_values]
+        words = ["--scale", self.plan.scale.name, "--results", self.results]
+        words += ["--set", *self.plan.overrides] if self.plan.overrides else []
+        words += ["--runtime", *values] if values else []
+        return shlex.join(map(str, [*words, *more]))
+
+    def call(self, workflow: Any) -> Call:
+        """Return the description of this call of Snakemake, given its `workflow` object."""
+        return Call(self.plan, self.results, self.options(), workflow)
+
+
+def refuse_unknown_targets(arguments: Sequence[str], snakefile: str) -> None:
+    """End Snakemake with one line if its command line names an unknown target.
+
+    `snakefile` is the main Snakefile of the call. If it is not ours, nothing is checked: a workflow that includes this
+    one has other targets.
+    """
+    program, *words = arguments
+    if "snakemake" in program and _is_ours(snakefile) and (line := targets.explain_unknown(words, config.ROOT)):
+        sys.exit(f"unlocked: {line}")
+
+
+def _is_ours(snakefile: str) -> bool:
+    return Path(snakefile).resolve() == config.ROOT / "Snakefile"
+
+
+class Display:
+    """What a call of Snakemake prints when it starts, runs and ends.
+
+    A workflow that imports this one keeps Snakemake's whole log on the terminal.
+    """
+
+    def __init__(self, setup: Setup, call: Call) -> None:
+        self.setup = setup
+        self.call = call
+        self.progress: Progress | None = None
+        workflow = call.workflow
+        wants_all = setup.log == "full" or workflow.output_settings.verbose
+        self.is_brief = workflow.is_main_process and _is_ours(workflow.main_snakefile) and not wants_all
+        if self.is_brief:
+            terminal.shorten_log(workflow)
+
+    def start(self) -> None:
+        """Print what will be done, and begin to show the progress."""
+        tell_unsettled(self.setup)
+        self.progress = Progress(self.call)
+        self.progress.start(bar=self.is_brief)
+
+    def report_success(self) -> None:
+        """Print what was built, and what to open."""
+        self._sum_up()
+        say(what_to_open(self.call, self.setup.figures))
+
+    def report_failure(self) -> None:
+        """Print what was built, what failed, and why."""
+        self._sum_up()
+        explain_failure(self.setup)
+
+    def _sum_up(self) -> None:
+        if self.progress is not None:
+            say(self.progress.end())
+
+
+def calm_scheduler(workflow: Any) -> None:
+    """Keep Snakemake's scheduler from taking the time of the trainings, see `scheduler`."""
+    snakemake_patches.allow_one_timer(workflow.scheduler)
+    snakemake_patches.allow_signals(workflow.scheduler)
+
+
+def enter_environment(snakemake_python: str) -> None:
+    """Let rules call `python -m unlocked`: with this package, and with the Python that runs Snakemake.
+
+    With `--software-deployment-method conda`, the environment named by a rule takes precedence.
+    """
+    os.environ["PYTHONUTF8"] = "1"  # independent of the locale
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise each job would compile its imports again
+    os.environ["PYTHONPATH"] = os.pathsep.join([str(config.ROOT / "src"), os.environ.get("PYTHONPATH", "")])
+    os.environ["PATH"] = os.pathsep.join([str(Path(snakemake_python).parent), os.environ.get("PATH", "")])
+
+
+def files_of(setup: Setup, item: Item) -> dict[str, str]:
+    return {suffix: f"{item.stem(setup.figures, setup.plan.scale.name)}.{suffix}" for suffix in item.suffixes}
+
+
+def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
+    """Return all files of all items, or of the items of one group (a paper or the claims).
+
+    With `reuse=shipped`, only items with shipped files are included.
+    """
+    items = [item for item in setup.plan.items.values() if group in (None, item.paper)]
+    if setup.plan.only_shipped:  # if nothing was shipped, the job of every item reports it
+        items = [item for item in items if was_shipped(item, setup.plan.scale.name)] or items
+    return [file for item in items for file in files_of(setup, item).values()]
+
+
+def was_shipped(item: Item, scale: str) -> bool:
+    """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
+    return paths.current_path(item.stem(paths.FIGURES, scale).with_suffix(".json")).is_file()
+
+
+def as_parameter(value: Any) -> Callable[[Any], Any]:
+    """Return a value as a parameter of a rule. The function keeps Snakemake from reading its braces as wildcards."""
+    return lambda wildcards: value
+
+
+@functools.cache
+def resources_of(run: Run, attempt: int = 1) -> Resources:
+    """Return the resources that a run's job requests. Cached, because Snakemake asks for them often."""
+    return estimate_job([run], attempt)
+
+
+def group_of(plan: Plan, run: Run) -> str | None:
+    """Return the Snakemake group of a run, or None. On a cluster, the short runs of a group can share a job."""
+    short = run.estimate().seconds < 60 * plan.scale.head.job_minutes * SHORT
+    return "short_runs" if short and run.processes == 1 else None
+
+
+def runs_of_processes(setup: Setup) -> str:
+    """Return a regular expression that matches the runs with one process per worker and no others."""
+    return "|".join(name for name, run in setup.plan.runs.items() if run.processes > 1) or "none"
+
+
+def runs_of_one_process(setup: Setup) -> str:
+    """Return a regular expression that matches all other runs, also those that the plan does not have."""
+    return f"(?!(?:{runs_of_processes(setup)})/)[^/]+-[0-9a-f]{{8}}"
+
+
+def item_code(item: Item) -> str:
+    """Return a fingerprint of everything that affects how an item is drawn, except runs and scale.
+
+    This is the code that draws it and writes its files, its title and caption, its published values, and
+    `claims.yaml` for items about claims.
+    """
+    own = item.config
+    parts = [*map(fingerprint.function, (own.build, "unlocked.items.output.save")), own.title, own.caption]
+    parts += map(repr, item.cells)
+    if own.kind == "table":
+        parts += [
+            fingerprint.function("unlocked.planning.published.add_published"),
+            published.digest(item.paper, item.id),
+        ]
+    if item.paper == CLAIMS:
+        parts.append((config.CONFIGS / "claims.yaml").read_text(encoding="utf-8"))
+        parts += [repr(published.read_cells(paper)) for paper in PAPERS]
+    return fingerprint.digest(*parts)
+
+
+def settings_digest(setup: Setup, item: Item) -> str:
+    """Return a fingerprint of the scale's settings for an item's paper, or for the claims.
+
+    Settings of trainings are left out, because the records contain them.
+    """
+    papers = setup.plan.scale.papers
+    if item.paper == CLAIMS:
+        known = {key: own.claims for key, own in papers.items() if own.claims}
+    else:
+        known = {key: value for key, value in vars(papers[item.paper]).items() if key not in OF_TRAININGS}
+    return fingerprint.digest(repr(known), repr(setup.plan.scale.seeds))
+
+
+def code_parameter(item: Item) -> Callable[[Any], str]:
+    """Return `item_code` as a parameter of a rule, so that it is computed only for the items that a call builds."""
+    return lambda wildcards: item_code(item)
+
+
+def outputs(setup: Setup, item: Item, report: Callable[..., Any]) -> dict[str, Any]:
+    """Return the files of an item by suffix. The one for Snakemake's report is wrapped in its function `report`."""
+    files = files_of(setup, item)
+    kind = item.config.kind
+    if setup.plan.only_shipped:  # items are drawn from their own old files, which Snakemake must not delete first
+        from snakemake.ioflags import update
+
+        files = {suffix: update(path) for suffix, path in files.items()}
+    shown = "png" if kind == "figure" else "csv"
+    about = {"category": PAPERS[item.paper].title if item.paper in PAPERS else "Claims of both papers"}
+    about |= {"caption": "../report/item.rst", "subcategory": f"{kind}s"}
+    return {**files, shown: report(files[shown], labels={"item": item.title, "kind": kind}, **about)}
+
+
+def check_folders(setup: Setup) -> None:
+    """End Snakemake with one line, before any job, if the folder for results or figures is not writable."""
+    for folder in (setup.results, setup.figures):
+        if not os.access(existing := closest_existing(folder), os.W_OK):
+            sys.exit(f"unlocked: {existing} cannot be written: make it writable, or --config results=... figures=...")
+
+
+def tell_unsettled(setup: Setup) -> None:
+    """Print a line if learning rates are not chosen yet, so that methods use the scale's default."""
+    if line := setup.plan.scale.unsettled:
+        say(line)
+
+
+def explain_failure(setup: Setup) -> None:
+    """Print the errors of failed jobs again, each once, at the end of Snakemake's output.
+
+    An error is the last line of a job's log.
+    """
+    logs = [path for path in setup.results.rglob("logs/**/*.log") if path.stat().st_mtime >= STARTED]
+    last = [path.read_text(encoding="utf-8", errors="replace").rstrip().rpartition("\n")[2] for path in logs]
+    lines = [line for line in dict.fromkeys(last) if line.startswith("unlocked: ")]
+    if not lines and shutil.disk_usage(closest_existing(setup.results)).free < FULL_BYTES:  # no log could be written
+        lines = [f"unlocked: {storage_error(OSError(errno.ENOSPC, ''), setup.results)}"]
+    print(*lines, sep="\n", file=sys.stderr)
