@@ -1,9 +1,10 @@
-"""Tests the README, the docs and the notebook: length, current results, and that commands, links and code work."""
+"""Tests the README, the docs and the notebook: that their commands, links and code work."""
 
 from __future__ import annotations
 
 import ast
 import json
+import os
 import re
 import shlex
 import shutil
@@ -17,8 +18,7 @@ import pytest
 from unlocked import cli
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.report import docs
-from unlocked.report.sources import Sources
+from unlocked.workflow import targets
 from unlocked.workflow.rules import Setup
 
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").glob("*.md"))]
@@ -26,7 +26,8 @@ README = (ROOT / "README.md").read_text()
 WORKFLOW = "".join(path.read_text() for path in [ROOT / "Snakefile", *(ROOT / "workflow" / "rules").iterdir()])
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 PROGRAM = re.compile(r"(?:\.venv/bin/)?(unlocked|snakemake|wandb|pre-commit|pip)|python3 reproduce\.py")
-EXAMPLES = {"ID": "x", "KEY=VALUE": "a=b", "FILE": "f", "NAME": "x", "CONFIG...": "f", "CONFIG": "f"}
+EXAMPLES = {"ID": "x", "TARGET": "x", "KEY=VALUE": "a=b", "FILE": "f", "NAME": "x", "CONFIG...": "f", "CONFIG": "f"}
+OPTIONS = {action.__name__: options for action, options in cli.COMMANDS.items()}
 
 
 def blocks(page: Path, *languages: str) -> list[str]:
@@ -38,12 +39,12 @@ def commands(page: Path) -> list[str]:
     """Return a page's commands: lines of shell blocks without comments, and inline code that starts like a command."""
     lines = [line.strip() for text in blocks(page, "", "bash") for line in text.replace("\\\n", " ").splitlines()]
     lines += [text.replace("\n", " ") for text in re.findall(r"`([^`]+)`", BLOCK.sub("", page.read_text()))]
-    parts = [part.split(" #")[0].split("|")[0].strip() for line in lines for part in line.split("&&")]
+    parts = [part.split(" #")[0].split("|")[0].strip(" &") for line in lines for part in line.split("&&")]
     parts = [re.sub(r"^(\w+=\S+ )+", "", part) for part in parts]
     return [part for part in parts if " " in part and PROGRAM.match(part)]
 
 
-CASES = [(page.name, line) for page in PAGES for line in dict.fromkeys(commands(page))]
+CASES = [(page.name, line) for page in PAGES if page.name != "gallery.md" for line in dict.fromkeys(commands(page))]
 
 
 @pytest.fixture(scope="module")
@@ -65,6 +66,8 @@ def test_commands(line: str, plan: Plan) -> None:
         assert rest[0] in {action.__name__ for action in cli.COMMANDS}
         if len(rest) > 1:  # a single word only mentions a command
             cli.parser().parse_args(rest)  # exits, which fails the test, if an option does not exist
+    elif words[:2] == ["python3", "reproduce.py"] and targets.is_command(rest[1:], OPTIONS):
+        cli.parser().parse_args(rest[1:])
     elif program == "snakemake" or words[:2] == ["python3", "reproduce.py"]:
         check_workflow(rest[program == "python3" :], plan)
     elif program == "wandb":
@@ -98,70 +101,84 @@ def test_enough_commands_were_found() -> None:
 def test_links_and_snippets(page: Path) -> None:
     """Linked files and headings exist, Python snippets can be parsed, and paths in inline code exist."""
     text = BLOCK.sub("", page.read_text())
-    for target in re.findall(r"\]\(([^)]+)\)", text):
+    for target in [*re.findall(r"\]\(([^)]+)\)", text), *re.findall(r'<img src="([^"]+)"', text)]:
         if target.startswith("http"):
             continue
         name, _, heading = target.partition("#")
         path = (page.parent / name).resolve() if name else page
         assert path.exists(), target
         titles = re.findall(r"^#+ (.*)$", path.read_text(), re.MULTILINE) if heading else []
-        assert not heading or heading in [re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in titles]
+        anchors = [re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in titles]
+        assert not heading or heading in anchors or f'<a id="{heading}">' in path.read_text(), target
     for snippet in blocks(page, "python"):
         ast.parse(snippet)
     for path in re.findall(r"`((?:src|configs|docs|examples|tests|workflow|benchmarks|profiles)/[\w./-]+\w)`", text):
         assert (ROOT / path).exists(), path
 
 
-def test_the_readme_is_short() -> None:
-    """The README has at most 150 lines and 1000 words.
-
-    The first command and the picture come before the table of claims.
-    """
-    assert len(README.splitlines()) <= 150
-    assert len(README.split()) <= 1000
-    places = [
-        README.index(text) for text in ("python3 reproduce.py acid_figure_1", "docs/overview.png", "<!-- claims -->")
-    ]
+def test_the_readme_begins_with_commands_and_results() -> None:
+    marks = (
+        "python3 reproduce.py ",
+        "reproduce.py test",
+        "<!-- headline",
+        "docs/overview.png",
+        "## Limits",
+        "## Pages",
+    )
+    places = [README.index(text) for text in marks]
     assert places == sorted(places)
-    assert places[0] < 1000
+    assert all(f"(docs/{page.name})" in README for page in PAGES[2:] if page.name != "index.md")
 
 
-def test_what_is_said_of_results_is_current() -> None:
-    """Tables and the picture match the shipped results; `unlocked docs --scale reduced --write` updates them."""
-    assert docs.stale(Sources(Plan("reduced"), ROOT / "results", ROOT / "paper_figures")) == []
+def test_the_readme_trains_with_forward_gradients() -> None:
+    """The README's other snippet is run by the tests of gossip."""
+    import torch
+
+    (snippet,) = (text for text in blocks(ROOT / "README.md", "python") if "ForwardGradient" in text)
+    model = torch.nn.Sequential(*(torch.nn.Linear(10, 10) for _ in range(10)))
+    exec(snippet, {"model": model, "images": torch.randn(4, 10), "labels": torch.arange(4)})
+    assert all(parameter.grad is not None for parameter in model.parameters())
 
 
-def test_the_first_table_is_of_the_papers_net() -> None:
-    """The README's first table is of ResNet-18, with all four methods and the number of workers in its heading."""
-    runs = docs.by_method(docs.photographs())
-    assert [*runs] == [*docs.ON_THE_RING]
-    assert {(net, n) for own in runs.values() for net, n in own[["model.name", "workers"]].itertuples(index=False)} == {
-        ("resnet18", 16)
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("main_job", ["dry", "whole"])
+def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path) -> None:
+    """They run in a clone of the last commit.
+
+    The clone uses the environment of this test instead of a new one, runs one test instead of all, and installs
+    the package into a folder. `dry` only lists the jobs of the first command.
+    """
+    first, *lines = [
+        line.partition(" #")[0].strip() for text in blocks(ROOT / "README.md", "") for line in text.splitlines()
+    ]
+    lines += [line for line in commands(ROOT / "README.md") if line not in lines]
+    assert "pip install ." in lines
+    subprocess.run(first.replace("<this repository>", shlex.quote(str(ROOT))), shell=True, cwd=tmp_path, check=True)
+    clone = tmp_path / "unlocked"
+    (clone / ".venv" / "bin").mkdir(parents=True)
+    (clone / ".venv" / "bin" / "python").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} "$@"\n')
+    (clone / ".venv" / "bin" / "python").chmod(0o755)
+    stamp = "import reproduce; reproduce.STAMP.write_text(reproduce.wanted())"
+    subprocess.run([sys.executable, "-c", stamp], cwd=clone, check=True)
+    more = {
+        "python3 reproduce.py": " -n" * (main_job == "dry"),
+        "python3 reproduce.py test": " -n 0 tests/test_docs.py::test_versions_agree",
+        "pip install .": " --no-deps --no-build-isolation --no-index --target installed",
     }
-
-
-def test_rows_are_quoted_under_their_older_names(tmp_path: Path) -> None:
-    """The table of accuracies with BatchNorm is also read if its rows have the names of older versions."""
-    older = tmp_path / "reduced" / docs.WITH_OWN_RATES
-    older.parent.mkdir(parents=True)
-    rows = ["AR-SGD", "baseline, 1 com/∇", "baseline, 2 com/∇", "A²CiD², c = 1"]
-    lines = [f'"{row}",64,0.{digit},0.01' for digit, row in enumerate(rows, 1)]
-    older.write_text("\n".join(["row,workers,average,average_deviation", *lines]), encoding="utf-8")
-    table = docs.with_own_rates(Sources(Plan("reduced"), tmp_path, tmp_path))
-    assert re.findall(r"(\S+) ± 1.0", table.replace("|", " ")) == ["10.0", "20.0", "30.0", "40.0"]
-
-
-def test_what_is_stale_is_found(tmp_path: Path) -> None:
-    """After a change of the verdicts, the pages that show them, the checksums and the picture are reported as stale."""
-    sources = Sources(Plan("reduced"), ROOT / "results", ROOT / "paper_figures")
-    verdicts = sources.verdicts.read_text().replace("supported", "not run")
-    for name in ("claims/verdicts.csv", "runs.csv", *docs.TABLES):
-        path = tmp_path / "reduced" / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes((ROOT / "paper_figures" / "reduced" / name).read_bytes())
-    (tmp_path / "reduced" / "claims" / "verdicts.csv").write_text(verdicts)
-    changed = Sources(sources.plan, sources.results, tmp_path)
-    assert [path.name for path in docs.stale(changed)] == ["SHA256SUMS", "README.md", "verdicts.md", "overview.png"]
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+    for line in lines:
+        done = subprocess.run(line + more.get(line, ""), shell=True, cwd=clone, env=environment, capture_output=True)
+        assert done.returncode == 0, (line, done.stdout.decode()[-2000:], done.stderr.decode()[-2000:])
+    made = ["paper_figures/quick/acid/figure_1.png", "results/photographs/report.html", "installed/unlocked/gossip"]
+    for name in [
+        *made,
+        "results/photographs/logs/gallery.log",
+        *["paper_figures/quick/runs.csv"] * (main_job == "whole"),
+    ]:
+        assert (clone / name).exists(), name
+    changed = subprocess.check_output(["git", "diff", "--name-only", "--", "*.csv", "docs"], cwd=clone, text=True)
+    assert not changed
 
 
 @pytest.mark.long

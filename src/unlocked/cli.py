@@ -75,6 +75,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--against": {"type": Path, "metavar": "FILE", "help": "compare the results with those in this table of runs"},
     "--restore": {**ZIP, "help": "create the records of the shipped runs, or of those in another runs.zip"},
     "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, estimated from the recorded seeds"},
+    "--gallery": {**FLAG, "help": "write all tables and figures on a Markdown page, instead of the HTML report"},
     "--wandb": {**FLAG, "help": "write the W&B reports, offline, instead of the HTML report"},
     "--upload": {**FLAG, "help": "with --wandb: upload the offline runs and save the reports"},
     "--dry-run": {**FLAG, "help": "with --wandb: show what --upload would send"},
@@ -279,14 +280,19 @@ def pilot(arguments: argparse.Namespace) -> None:
 
 
 def report(arguments: argparse.Namespace) -> None:
-    """Write the HTML report or the W&B reports."""
-    from unlocked.report import html
+    """Write the HTML report, the gallery or the W&B reports."""
+    from unlocked.report import gallery, html
     from unlocked.tracking import reports, sync
 
     if not arguments.wandb and (arguments.upload or arguments.dry_run):
         raise SettingError("--upload" if arguments.upload else "--dry-run", True, "is for the W&B reports: add --wandb")
+    if arguments.gallery and arguments.wandb:
+        raise SettingError("--gallery", True, "writes another report than --wandb: give one of them")
     sources = read_sources(arguments)
-    if not arguments.wandb:
+    if arguments.gallery:
+        out = arguments.out or arguments.figures / sources.plan.scale.name / "gallery.md"
+        print(gallery.write_gallery(sources, out))
+    elif not arguments.wandb:
         print(html.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
     elif arguments.dry_run:
         print(f"would upload {reports.listing(sources, reports.destination(sources))}")
@@ -337,9 +343,9 @@ def docs(arguments: argparse.Namespace) -> None:
 
     sources = read_sources(arguments)
     if arguments.write:
-        print(*docs.write(sources), sep="\n")
-    elif old := docs.stale(sources):
-        raise DataError(f"stale: {', '.join(map(str, old))}; renew: unlocked docs --scale {arguments.scale} --write")
+        print(*docs.update_files(sources), sep="\n")
+    elif old := docs.list_stale(sources):
+        raise DataError(f"stale: {', '.join(map(str, old))}; renew: unlocked docs --write")
 
 
 def settings(arguments: argparse.Namespace) -> None:
@@ -356,7 +362,7 @@ RECORDED = f"{PLANNED} --results --figures"
 GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their options
     "build and look": {
         reproduce: "words",
-        report: f"{RECORDED} --out --wandb --upload --dry-run",
+        report: f"{RECORDED} --out --gallery --wandb --upload --dry-run",
         browse: RECORDED,
         claims: f"{RECORDED} --json --power",
     },

@@ -88,8 +88,21 @@ def test_verdicts_come_first(page: str, read: Reader) -> None:
     """Verdicts precede the figures and tables, and have effect, interval and reason."""
     places = [page.index(f'id="{name}"') for name in ("verdicts", "acid", "forward_gradient", "provenance")]
     assert places == sorted(places)
-    for text in ("2 claims: 1 supported, 1 supported so far.", "ratio 0.36 [0.138, 0.952]", "no record of <x>"):
+    for text in (
+        "2 claims: 1 supported, 1 not run.",
+        "not run 1 of 2 parts judged:",
+        "ratio 0.36 [0.138, 0.952]",
+        "no record of <x>",
+    ):
         assert text in read.text
+
+
+def test_the_page_opens_with_data_setting_and_picture(sources: Sources, page: str) -> None:
+    header = page[page.index("<header") : page.index("<details")]
+    text = Reader(header).text
+    assert "Data scikit-learn digits" in text
+    assert all(sources.plan.scale.about_paper(paper) in text for paper in PAPERS)
+    assert "<img" in header
 
 
 def test_the_papers_items_come_before_ours(sources: Sources, page: str, read: Reader) -> None:
@@ -102,7 +115,7 @@ def test_the_papers_items_come_before_ours(sources: Sources, page: str, read: Re
         last, ours = (page.index(f'id="{item.name}"') for item in own[len(numbered) - 1 : len(numbered) + 1])
         assert not any(item.config.label for item in own[len(numbered) :])
         assert "Beyond the paper" in page[last:ours]
-    assert "not checked" not in report.numbering(sources.plan.items.values())
+    assert "not checked" not in report.count_numbered(sources.plan.items.values())
 
 
 def test_published_values_never_pass_for_ours(sources: Sources, tmp_path: Path) -> None:
@@ -145,7 +158,7 @@ def test_claims_name_the_seeds_of_their_runs(sources: Sources) -> None:
     """The page names the seeds of finished runs, as ranges."""
     rows = {row["id"]: row for row in report.verdict_rows({"quick": sources})}
     assert rows["A1"]["seeds"] == {"quick": "0–1"}
-    assert report.spans([7, 0, 2, 1, 0]) == "0–2, 7"
+    assert report.format_ranges([7, 0, 2, 1, 0]) == "0–2, 7"
 
 
 def test_every_run_stands_with_its_settings(sources: Sources, page: str) -> None:
@@ -161,7 +174,7 @@ def test_every_run_stands_with_its_settings(sources: Sources, page: str) -> None
         for name in group["runs"]["Run"]:
             settings = flatten(sources.plan.runs[name].identity())
             shown = {key: (usual | different)[key] for key in settings if key not in report.NAMED}
-            assert shown == {key: report.printed(settings[key]) for key in shown}
+            assert shown == {key: report.format_value(settings[key]) for key in shown}
         assert f'<tbody id="{group["name"]}">' in page
 
 
@@ -181,7 +194,7 @@ def test_nothing_is_fetched(page: str, read: Reader) -> None:
 def test_figures_have_alternatives(read: Reader) -> None:
     """Every figure has a text, a size, and a caption that describes it. Previews beside a title need no text."""
     pictures = [own for name, own in read.tags if name == "img" and "aria-describedby" in own]
-    assert len(pictures) == 3
+    assert len(pictures) == 4
     for own in pictures:
         assert str(own["src"]).startswith("data:image/png;base64,")
         assert own["alt"]
@@ -221,7 +234,7 @@ def test_what_is_missing_is_said(sources: Sources, page: str) -> None:
 
 def test_provenance(sources: Sources, read: Reader) -> None:
     """The page lists commits, versions, machines, data with checksums, and every run of the plan."""
-    tables = {title: table.to_dict("records") for title, table in report.provenance(sources.frames).items()}
+    tables = {title: table.to_dict("records") for title, table in report.tabulate_provenance(sources.frames).items()}
     count = len(sources.frames.runs)
     commits = {"c0ffee" * 6 + "c0ff" + end for end in ("", " (with local changes)")}
     assert {row["Commit"] for row in tables["Code"]} == commits
@@ -334,7 +347,7 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
     assert found.pop("search") == ["Table 4", True, True]
-    assert found == {"images": 6, "broken": 0, "fetched": [], "printed": True}
+    assert found == {"images": 7, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
 
 

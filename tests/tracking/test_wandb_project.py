@@ -177,9 +177,8 @@ def test_the_shipped_scale_has_all_runs_and_views(tmp_path):
     sources = Sources(Plan("reduced"), tmp_path, FIGURES)
     assert {*sources.mirrored} == {*read_runs(sources.table_of_runs).index} <= {*sources.plan.runs}
     assert [len(view.sections[0].panels) for view in reports.views(sources)] == [5, 5, 5]
-    manual = (FIGURES.parent / "docs" / "tracking.md").read_text()
-    said = {tag: int(count) for count, tag in re.findall(r"(?m)^\| (\d+) \|.*\| (?:`(history:\w+)` )?\|$", manual)}
-    assert said == Counter(sync.mark(one, sources) for one in sources.mirrored.values())
+    marks = Counter(sync.mark(one, sources) for one in sources.mirrored.values())
+    assert marks == {"": len(sources.finished), "history:retrained": len(sources.retrained)}
 
 
 @pytest.mark.long

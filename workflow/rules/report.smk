@@ -1,4 +1,4 @@
-"""The table of all runs, and reports on what `all` builds: an HTML page, W&B reports, and Snakemake's report."""
+"""The table of all runs, and reports on what `all` builds: an HTML page, a gallery, W&B's and Snakemake's."""
 
 import json
 
@@ -7,6 +7,8 @@ REPORT_FILES = [
     *sorted(path for package in ("analysis", "report", "tracking") for path in (paths.PACKAGE / package).glob("*.py")),
     *(PAGE / name for name in ("page.html.j2", "page.css", "page.js")),
 ]
+IS_MANUAL = plan.scale.name == "photographs" and not plan.overrides and setup.figures.resolve() == paths.FIGURES
+GALLERY = setup.figures.parent / "docs" if IS_MANUAL else setup.figures / plan.scale.name
 
 
 rule runs:
@@ -43,6 +45,24 @@ rule report:
         options=flow.as_parameter(setup.options("--figures", setup.figures)),
     shell:
         "python -m unlocked report {params.options} --out {output:q} > {log:q} 2>&1"
+
+
+rule gallery:
+    """Write all tables and figures on one Markdown page. That of the scale `photographs` is part of the manual."""
+    input:
+        rules.all.input,
+        code=REPORT_FILES,
+    output:
+        str(GALLERY / "gallery.md"),
+    log:
+        str(setup.results / plan.scale.name / "logs" / "gallery.log"),
+    localrule: True
+    conda:
+        "../../environment.yml"
+    params:
+        options=flow.as_parameter(setup.options("--figures", setup.figures)),
+    shell:
+        "python -m unlocked report --gallery {params.options} --out {output:q} > {log:q} 2>&1"
 
 
 rule wandb_report:

@@ -14,6 +14,7 @@ from typing import Any
 
 import pandas as pd
 
+from unlocked._utils import paths
 from unlocked._utils.units import human_bytes, human_time, plural
 from unlocked.analysis import claims
 from unlocked.items.context import counted, data_titles
@@ -23,13 +24,14 @@ from unlocked.items.table import NONE, OURS, PUBLISHED, Table
 from unlocked.papers import PAPERS
 from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.report import html_images
-from unlocked.report.sources import Sources, origin_of, show
+from unlocked.report import docs, gallery, html_images, runs_table
+from unlocked.report.docs_blocks import count_parts
+from unlocked.report.sources import SHIPPED, Sources, origin_of, show
 from unlocked.settings import flatten
-from unlocked.tracking.logger import group_of
 
 MEDIA = {".png": "image/png", ".pdf": "application/pdf", ".csv": "text/csv;charset=utf-8", ".tex": "application/x-tex"}
 TEMPLATES = config.ROOT / "workflow" / "report"
+OVERVIEW_WIDTH = 830  # CSS pixels
 NAMED = ("paper", "scale", "seed")  # settings that are shown elsewhere on the page
 TOOK: dict[str, tuple[str, Callable[[float], str]]] = {  # columns of the list of runs: source and format
     "Gradients": ("counts.gradients", "{:.0f}".format),
@@ -38,7 +40,7 @@ TOOK: dict[str, tuple[str, Callable[[float], str]]] = {  # columns of the list o
 }
 
 
-def overview(sources: Sources, built: list[bool]) -> dict[str, str]:
+def list_facts(sources: Sources, built: list[bool]) -> dict[str, str]:
     """Return the facts at the top of the page, such as scale, seeds, data and number of runs."""
     plan = sources.plan
     runs = sources.runs.runs
@@ -50,30 +52,30 @@ def overview(sources: Sources, built: list[bool]) -> dict[str, str]:
         "Scale": f"{plan.scale.name}: {plan.scale.about}",
         "Seeds": ", ".join(map(str, plan.scale.seeds)),
         "Built": f"{sum(built)} of {len(built)} figures and tables",
-        "Items": numbering(plan.items.values()),
+        "Items": count_numbered(plan.items.values()),
         "Runs": f"{number}; total run time {human_time(seconds)}",
         "Changes": " ".join(plan.overrides) or "none",
         "Data": data_titles(runs[sources.runs.column("data.name").notna()]) or NONE,
     }
 
 
-def numbering(items: Iterable[Item]) -> str:
+def count_numbered(items: Iterable[Item]) -> str:
     """Return a sentence on how many of the figures and tables are the papers' own."""
     numbered = [bool(item.config.label) for item in items if item.paper != CLAIMS]
     return f"{sum(numbered)} figures and tables are the papers' own; {numbered.count(False)} go beyond the papers."
 
 
-def provenance(frames: Frames) -> dict[str, pd.DataFrame]:
+def tabulate_provenance(frames: Frames) -> dict[str, pd.DataFrame]:
     """Return tables of commits, versions, machines and data sets with their numbers of runs; none without runs."""
     if frames.runs.empty:
         return {}
     column = frames.column
     changed = column("dirty").map({True: " (with local changes)", False: ""})
-    machines = column("hardware").map(described)
+    machines = column("hardware").map(describe_machine)
     data = {"Data set": column("data.name").fillna("none"), "Source": column("data_source")}
     tables = {
         "Code": {"Commit": column("commit").fillna("unknown") + changed},
-        "Versions": {"Packages": column("versions").map(listed)},
+        "Versions": {"Packages": column("versions").map(format_pairs)},
         "Machine": {"Hardware": machines, "Device": column("runtime.device"), "Threads per run": column("threads")},
         "Data": {**data, "SHA-256": column("data_checksum")},
     }
@@ -83,13 +85,13 @@ def provenance(frames: Frames) -> dict[str, pd.DataFrame]:
     }
 
 
-def described(machine: Mapping[str, Any]) -> str:
+def describe_machine(machine: Mapping[str, Any]) -> str:
     """Describe a machine, e.g. `Analytical Engine (cores 2, generation first, platform Linux)`."""
-    more = listed(machine)
+    more = format_pairs(machine)
     return (machine.get("processor") or "unknown processor") + (f" ({more})" if more else "")
 
 
-def listed(values: Mapping[str, Any]) -> str:
+def format_pairs(values: Mapping[str, Any]) -> str:
     """Format values as a list, e.g. `python 3.11.2, torch 2.14.1`, without the key `processor`."""
     return ", ".join(f"{key} {value}" for key, value in values.items() if key != "processor")
 
@@ -136,27 +138,27 @@ def settings_of(paper: str, plan: Plan, groups: Mapping[str, str]) -> tuple[str,
     The usual value of a setting is the one that most groups have.
     """
     own = {
-        groups[name]: {key: printed(value) for key, value in flatten(run.identity()).items() if key not in NAMED}
+        groups[name]: {key: format_value(value) for key, value in flatten(run.identity()).items() if key not in NAMED}
         for name, run in plan.runs.items()
         if run.paper == paper
     }
     counts = Counter(pair for settings in own.values() for pair in settings.items())
     usual = dict(pair for pair, _ in reversed(counts.most_common()))  # the most common value comes last and wins
     different = {name: dict(settings.items() - usual.items()) for name, settings in own.items()}
-    return listed_settings(usual), {name: listed_settings(settings) for name, settings in different.items()}
+    return format_settings(usual), {name: format_settings(settings) for name, settings in different.items()}
 
 
-def listed_settings(settings: Mapping[str, str]) -> str:
+def format_settings(settings: Mapping[str, str]) -> str:
     """Format settings as a list, e.g. `model.name mlp; optim.lr 0.01`."""
     return "; ".join(f"{key} {value}" for key, value in sorted(settings.items()))
 
 
-def printed(value: Any) -> str:
+def format_value(value: Any) -> str:
     """Format the value of a setting."""
     return "none" if value is None else f"{value:g}" if isinstance(value, float) else str(value)
 
 
-def spans(numbers: Iterable[int]) -> str:
+def format_ranges(numbers: Iterable[int]) -> str:
     """Format whole numbers as ranges, e.g. `0–4, 7`."""
     found: list[list[int]] = []
     for number in sorted(set(numbers)):
@@ -203,9 +205,9 @@ def verdict_rows(scales: Mapping[str, Sources]) -> list[dict[str, Any]]:
 
 def _count_verdicts(rows: Iterable[Mapping[str, Any]], scale: str) -> str:
     """Return how the claims in `verdict_rows` fare at a scale, e.g. `3 claims: 2 supported, 1 not run`."""
-    not_run = {"claim_verdict": claims.NOT_RUN}
-    decided = [row["decided"].get(scale, not_run) for row in rows if scale in row["judged"]]
-    return _format_counts(part["claim_verdict"] + " so far" * part.get("in_part", False) for part in decided)
+    not_run = [{"claim_verdict": claims.NOT_RUN}]
+    judged = [row["scales"].get(scale, not_run) for row in rows if scale in row["judged"]]
+    return _format_counts(parts[0]["claim_verdict"] for parts in judged)
 
 
 def _format_counts(verdicts: Iterable[str]) -> str:
@@ -226,23 +228,48 @@ def _group_claims(matrix: list[dict[str, Any]], scales: Iterable[str]) -> list[d
     return groups
 
 
-def _split_items(items: list[dict[str, Any]]) -> dict[str, list[dict[str, Any]]]:
+def _split_items(items: list[dict[str, Any]], planned: list[Item]) -> dict[str, list[dict[str, Any]]]:
     """Return a paper's items by heading: its own tables and figures in the order of their numbers, then ours."""
-    numbered = [item for item in items if item["label"]]
-    numbered.sort(key=lambda item: (item["own"]["kind"] != "table", len(item["label"]), item["label"]))
+    by_name = {item["own"]["name"]: item for item in items}
+    numbered = [by_name[item.name] for item in gallery.sort_numbered(planned)]
     return {
         "The paper's tables and figures": numbered,
         "Beyond the paper": [item for item in items if not item["label"]],
     }
 
 
+def _describe_opening(scales: Mapping[str, Sources], sources: Sources) -> dict[str, Any]:
+    """Return what the page opens with: data, setting and a picture.
+
+    They are those of the page's scale or, if it has no figure yet, of a scale that has.
+    """
+    choices = [sources, *sorted(scales.values(), key=lambda own: own.plan.scale.name != gallery.MANUAL_SCALE)]
+    own, picture = next(((own, found) for own in choices if (found := _find_picture(own))), (sources, None))
+    runs = own.runs.runs[own.runs.column("data.name").notna()]
+    settings = {paper.short: own.plan.scale.about_paper(key) for key, paper in PAPERS.items()}
+    facts = {"Data": data_titles(runs) or NONE, **settings}
+    return {"scale": own.plan.scale.name, "origin": origin_of(own.runs.runs), "facts": facts, "picture": picture}
+
+
+def _find_picture(sources: Sources) -> dict[str, Any] | None:
+    """Return the README's picture for its results, else a built figure, preferably one of agreement with a paper."""
+    is_readme = sources.plan.scale.name == gallery.MANUAL_SCALE and origin_of(sources.runs.runs) == SHIPPED
+    if is_readme and (path := paths.current_path(docs.PICTURE)).is_file():
+        return {"path": path, "width": OVERVIEW_WIDTH, "title": "ResNet-18 on CIFAR-10: our accuracies and the papers'"}
+    figures = (item for paper in PAPERS for item in sources.items(paper) if item.config.kind == "figure")
+    for item in sorted(figures, key=lambda item: not item.config.cells_of):
+        if (shown := show(item, sources))["picture"]:
+            return {**shown["picture"], "title": f"{PAPERS[item.paper].short}. {shown['title']}"}
+    return None
+
+
 def seeds_of(names: Iterable[str], sources: Sources) -> str:
     """Return the seeds of those of the named runs that have results, e.g. `0–4`."""
     known = sources.runs.runs
-    return spans(known.loc[known.index.isin(list(names)), "seed"].astype(int)) if len(known) else ""
+    return format_ranges(known.loc[known.index.isin(list(names)), "seed"].astype(int)) if len(known) else ""
 
 
-def measured(part: Mapping[str, Any]) -> str:
+def format_effect(part: Mapping[str, Any]) -> str:
     """Format an effect with its unit, e.g. `ratio 0.458 [0.415, 0.506]` or `−2.46 [−2.73, −2.19] percentage points`."""
     interval = str(part["interval"])
     unit = part["unit"]
@@ -254,7 +281,7 @@ def measured(part: Mapping[str, Any]) -> str:
 def _format_published(part: Mapping[str, Any]) -> str:
     """Format the effect in the paper's own numbers with its unit, or name the figure if it prints none."""
     effect, comma, pairs = part["printed"].partition(", ")
-    return measured({**part, "interval": effect}) + comma + pairs if effect else str(part["printed_note"])
+    return format_effect({**part, "interval": effect}) + comma + pairs if effect else str(part["printed_note"])
 
 
 def _shorten_headers(table: Table) -> list[str]:
@@ -293,22 +320,23 @@ def render(sources: Sources) -> str:
     script = (TEMPLATES / "page.js").read_text()
     options: dict[str, Any] = {"autoescape": True, "trim_blocks": True, "lstrip_blocks": True}
     environment = Environment(loader=FileSystemLoader(TEMPLATES), undefined=StrictUndefined, **options)
-    filters = (data_uri, human_bytes, measured, html_images.preview, html_images.tiles, plural)
-    groups = {name: group_of(run) for name, run in sources.plan.runs.items()}
+    filters = (count_parts, data_uri, human_bytes, format_effect, html_images.preview, html_images.tiles, plural)
+    groups = {name: f"{run.slug()}-{runs_table.group(run)[:4]}" for name, run in sources.plan.runs.items()}
     environment.filters |= {f.__name__: f for f in filters} | {"group": lambda name: groups.get(name, name)}
     environment.filters |= {"published": _format_published, "headers": _shorten_headers}
     return environment.get_template("page.html.j2").render(
         papers=PAPERS,
         scale=scale,
         scales=list(scales),
-        overview=overview(sources, [item["own"]["built"] for group in shown.values() for item in group]),
+        overview=list_facts(sources, [item["own"]["built"] for group in shown.values() for item in group]),
+        opening=_describe_opening(scales, sources),
         matrix=matrix,
         claims=_group_claims(matrix, scales),
-        sections={paper: _split_items(shown[paper]) for paper in PAPERS},
+        sections={paper: _split_items(shown[paper], sources.items(paper)) for paper in PAPERS},
         links=links_of_claims(sources),
         shown=shown,  # figures and tables, by paper and for the claims
         titles={item["own"]["name"]: item["own"]["title"] for group in shown.values() for item in group},
-        provenance=provenance(sources.runs),
+        provenance=tabulate_provenance(sources.runs),
         runs={paper: groups_of_runs(paper, sources, groups) for paper in PAPERS},
         build_all=sources.command("all"),
         script=script,

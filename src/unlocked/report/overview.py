@@ -1,98 +1,98 @@
-"""Draws the picture at the top of the README, which shows the main results of both papers in three panels."""
+"""Draws the README's picture: our test accuracies with ResNet-18 on CIFAR-10 against the published ones."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 
 import pandas as pd
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
 
-from unlocked.analysis import claims
+from unlocked.analysis.inference import FEWEST
+from unlocked.forward_gradient.method import Method
 from unlocked.items import style
-from unlocked.items.frames import Frames
+from unlocked.items.cell import TableCell
+from unlocked.papers import PAPERS
+from unlocked.papers.acid.items.methods import COLORS
+from unlocked.papers.forward_gradient.items.tables import SPACES
+from unlocked.report import headline
 from unlocked.report.sources import Sources
 
-CURVES = {  # method and rate: label and line style
-    ("baseline", 1.0): ("baseline", {"color": style.BLUE}),
-    ("baseline", 2.0): ("baseline, twice the rate", {"color": style.BLUE, "linestyle": "--"}),
-    ("acid", 1.0): ("A²CiD²", {"color": style.RED}),
-}
-GAINS = {  # scale, claim and part that measure the effect of A²CiD² on accuracy: label
-    ("photographs", "A7", "few"): "ResNet-18, CIFAR-10",
-    ("photographs", "A10", "accuracy_mlp"): "perceptron, CIFAR-10",
-    ("reduced", "A7", "many"): "ResNet-18",
-    ("reduced", "A10", "accuracy_mlp"): "perceptron",
-    ("reduced", "A10", "accuracy_conv"): "convolutional net",
-    ("reduced", "A10", "accuracy_conv_clipped"): "with clipping",
-}
-ON_CNN = {"guess": "local", "auxiliary": "cnn"}
-GUESSES: Mapping[str, tuple[str, Mapping[str, object]]] = {  # label: colour, and settings of the runs
-    "backpropagation": (style.BLACK, {"guess": "global"}),
-    "local learning": (style.PURPLE, {"target": "local", **ON_CNN}),
-    "local guess, weights": (style.ORANGE, {"target": "global", "space": "weight", **ON_CNN}),
-    "local guess, activities": (style.RED, {"target": "global", "space": "activity", **ON_CNN}),
-    "noise, weights": (style.SKY, {"guess": "random", "space": "weight"}),
-    "noise, activities": (style.GREEN, {"guess": "random", "space": "activity"}),
-}
+NAMES = {own["method"]: label for label, own in headline.ACID_METHODS.items()}
+MARKERS = {"activity": "^", "weight": "s", 32: "s", 64: "^"}  # by space or number of workers; otherwise a circle
+NARROWEST = 5  # points on the x axis, so that tenths of a point do not look like large gaps
+COLUMNS = [
+    "paper",
+    "setting",
+    "label",
+    "color",
+    "marker",
+    "published",
+    "published_deviation",
+    "ours",
+    "deviation",
+    "seeds",
+]
 
 
-def gains(ax: Axes, verdicts: pd.DataFrame) -> None:
-    """Plot the effects of A²CiD² on accuracy with their intervals, a row per network."""
-    known = verdicts.dropna(subset="effect").set_index(["scale", "id", "part"])
-    shown = {key: label for key, label in GAINS.items() if key in known.index}
-    for y, (key, label) in enumerate(shown.items()):
-        effect, low, high = (known[name][key] for name in ("effect", "low", "high"))
-        ax.errorbar(effect, y, xerr=[[effect - low], [high - effect]], fmt="o", color=style.BLACK, markersize=4)
-        ax.annotate(
-            label,
-            (0, y - 0.2),
-            (3 if effect > 0 else -3, 0),
-            textcoords="offset points",
-            fontsize=7,
-            ha="left" if effect > 0 else "right",
-        )
-    ax.axvline(0, color=style.BLACK, linewidth=0.8)
-    ax.set(yticks=[], ylim=(len(shown) - 0.5, -0.9), xlabel="A²CiD² − baseline (percentage points)")
-    ax.margins(x=0.45)
-    ax.grid(False)
+def _style_cell(paper: str, cell: TableCell) -> tuple[str, str, str]:
+    """Return the label, colour and marker of a cell's method."""
+    own = cell.settings
+    if paper == "acid":
+        return f"{NAMES[own['method']]}, n = {own['workers']}", COLORS[own["method"]], MARKERS.get(own["workers"], "o")
+    method = Method(own["target"], own["guess"])
+    label = ", ".join(filter(None, [method.label, SPACES.get(own.get("space", ""))]))
+    return label, method.colour, MARKERS.get(own.get("space", ""), "o")
 
 
-def bars(ax: Axes, blocks: Frames) -> None:
-    """Plot test accuracies in percent, with deviations over seeds, for the methods that have runs."""
-    accuracies = {label: 100 * blocks.select(**own).column("test_accuracy") for label, (_, own) in GUESSES.items()}
-    for y, (label, own) in enumerate((label, own) for label, own in accuracies.items() if len(own)):
-        color = GUESSES[label][0]
-        ax.barh(y, own.mean(), xerr=own.std(), color=color, height=0.65)
-        ax.text(1, y, label, va="center", color="black" if color in (style.SKY, style.ORANGE) else "white", fontsize=7)
-    ax.set(yticks=[], xlim=(0, 100), xlabel="test accuracy (%)")
-    ax.invert_yaxis()
-    ax.grid(False)
+def list_points(sources: Sources) -> pd.DataFrame:
+    """Return all that the picture shows, a row per published cell that was run."""
+    rows = []
+    for paper in PAPERS:
+        found = headline.compare_all(sources, paper)
+        for one in found:
+            setting = headline.describe_setting([run for each in found for run in each.runs])
+            theirs = (float(one.cell.value), float(one.cell.deviation or 0))
+            ours = (round(one.accuracies.mean(), 4), round(one.accuracies.std(), 4), len(one.accuracies))
+            rows.append((paper, setting, *_style_cell(paper, one.cell), *theirs, *ours))
+    return pd.DataFrame(rows, columns=COLUMNS).fillna({"deviation": 0.0})
 
 
-def drawn(reduced: Sources, photographs: Sources, blocks: Frames) -> Figure:
-    """Return the figure: curves of `photographs`, effects on accuracy at both scales, and accuracies of `blocks`.
-
-    `blocks` are the runs of `photographs` that train forward gradients in 8 blocks.
-    """
-    curves = photographs.table("acid/doubled_rate.csv")
-    both = {one.plan.scale.name: claims.read(one.verdicts) for one in (reduced, photographs)}
-    figure, (left, middle, right) = style.new(1, 3, height=2.1)
-    distance = curves[curves["metric"] == "consensus_distance"]
-    for (method, rate), (label, look) in CURVES.items():
-        own = distance[(distance["method"] == method) & (distance["rate"] == rate)]
-        style.curve(left, own["epoch"], own, {"label": label, **look})
-    left.set(xlabel="epochs", ylabel="consensus distance", yscale="log")
-    left.legend(fontsize=6)
-    gains(middle, pd.concat([verdicts.assign(scale=name) for name, verdicts in both.items()]))
-    bars(right, blocks)
-    largest = photographs.plan.scale.plain()["acid"]["largest"]
-    titles = [
-        f"{largest} workers on a ring, CIFAR-10",
-        "effect of A²CiD² on test accuracy",
-        "forward gradients, CIFAR-10",
-    ]
-    style.panel((left, middle, right), titles)
-    shown = "Means over seeds with (a) their range, (b) the 95 % interval, (c) the standard deviation"
-    style.footer(figure, f"{shown}. (b): Fashion-MNIST unless stated otherwise")
+def draw_overview(points: pd.DataFrame) -> Figure:
+    """Draw the result of `list_points`, a panel per paper. Points of fewer than three seeds are hollow."""
+    figure, axes = style.new(1, len(PAPERS), height=2.3)
+    titles = []
+    for ax, (key, paper) in zip(axes, PAPERS.items(), strict=True):
+        own = points[points["paper"] == key]
+        _draw_points(ax, own)
+        titles.append(f"{paper.short}: {own['setting'].iloc[0] if len(own) else 'not run'}")
+    style.panel(axes, titles)
     return figure
+
+
+def _draw_points(ax: Axes, points: pd.DataFrame) -> None:
+    for point in points.itertuples():
+        look = {"color": point.color, "marker": point.marker, "markersize": 4.5, "elinewidth": 0.6}
+        look["markerfacecolor"] = point.color if point.seeds >= FEWEST else "white"
+        ax.errorbar(point.published, point.ours, point.deviation, point.published_deviation, **look)
+    ax.set(xlabel="published test accuracy (%)", ylabel="our test accuracy (%)")
+    ax.margins(0.12)
+    low, high = ax.get_xlim()
+    ax.set_xlim(min(low, (low + high - NARROWEST) / 2), max(high, (low + high + NARROWEST) / 2))
+    handles = {point.label: _make_handle(point.color, point.marker) for point in points.itertuples()}
+    if (points["seeds"] < FEWEST).any():
+        handles["hollow: fewer than three seeds"] = _make_handle("0.4", "o", face="white")
+    for reference in points[points["color"] == style.BLACK].head(1).itertuples():  # all-reduce, or backpropagation
+        line = {"color": "0.55", "linewidth": 0.7, "linestyle": "--", "zorder": 0}
+        handles["gaps as published"] = ax.axline((reference.published, reference.ours), slope=1, **line)
+    _add_legend(ax, list(handles.values()), list(handles))
+
+
+def _make_handle(color: str, marker: str, face: str | None = None) -> Line2D:
+    return Line2D([], [], color=color, marker=marker, markersize=4.5, linestyle="", markerfacecolor=face or color)
+
+
+def _add_legend(ax: Axes, handles: Sequence[Line2D], labels: Sequence[str]) -> None:
+    place = {"loc": "upper center", "bbox_to_anchor": (0.5, -0.27), "ncols": 2}
+    ax.legend(handles, labels, columnspacing=0.8, handlelength=1.4, handletextpad=0.4, **place)

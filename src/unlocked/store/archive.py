@@ -25,6 +25,7 @@ from unlocked.planning import config
 from unlocked.store import integrity, record
 from unlocked.store.integrity import unseal_summary
 from unlocked.store.record import HISTORY, Record
+from unlocked.vision.data import DATASETS
 
 FORMAT = 1  # version of the file format, stored in the first line of `runs.jsonl`
 SETTINGS = "runs.jsonl"
@@ -36,6 +37,17 @@ def portable_settings(run: Run) -> dict[str, Any]:
     """Return a run's settings, with the defaults instead of its `PERSONAL` ones."""
     settings = run.settings()
     return settings | {"runtime": settings["runtime"] | {name: getattr(Runtime, name) for name in PERSONAL}}
+
+
+def portable_summary(summary: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a record's summary without its seal, and with the data set's title in place of the folder it came from."""
+    plain = unseal_summary(summary)
+    data = plain["provenance"]["data"]
+    if "/" not in data["source"]:
+        return plain
+    title = DATASETS[data["name"]].title if data["name"] in DATASETS else data["name"]
+    source = ", ".join(filter(None, (title, data.get("copies"))))
+    return plain | {"provenance": plain["provenance"] | {"data": data | {"source": source}}}
 
 
 def compress_histories(table: pd.DataFrame) -> bytes:
@@ -51,13 +63,12 @@ def compress_histories(table: pd.DataFrame) -> bytes:
 
 
 def pack(records: Iterable[Record], path: Path) -> Path:
-    """Write records into one file and return its path."""
+    """Write records into one file, which names no folder of this machine, and return its path."""
     lines = [json.dumps({"format": FORMAT})]
     histories = []
     for one in records:
-        lines.append(
-            json.dumps({"settings": portable_settings(one.run), "summary": unseal_summary(one.summary)}, sort_keys=True)
-        )
+        line = {"settings": portable_settings(one.run), "summary": portable_summary(one.summary)}
+        lines.append(json.dumps(line, sort_keys=True))
         histories.append(one.history.assign(run=one.run_id))
     table = pd.concat(histories) if histories else pd.DataFrame(columns=[*HISTORY, "run"])
     packed = compress_histories(table.astype({"run": "category", "metric": "category"}))
@@ -90,6 +101,12 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
         name = line["summary"]["run_id"]
         if only is None or name in only:
             yield line, histories.take(rows[name])
+
+
+def list_ids(path: Path) -> set[str]:
+    """Return the ids of the runs in such a file, without reading their histories."""
+    with zipfile.ZipFile(path) as archive:
+        return {json.loads(line)["summary"]["run_id"] for line in archive.read(SETTINGS).splitlines()[1:]}
 
 
 def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Record]:

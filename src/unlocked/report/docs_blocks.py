@@ -1,0 +1,331 @@
+"""Writes the passages of README and manual that quote shipped results. `docs` puts them between their markers.
+
+Each function in `WRITERS` receives the shipped scales and the further words of its marker. Means come from the table of
+runs or from built tables, and verdicts from the table of verdicts; nothing is judged here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+import pandas as pd
+
+from unlocked._utils.units import plural
+from unlocked.analysis import claims
+from unlocked.analysis.inference import FEWEST
+from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
+from unlocked.items.agreement import correlate_ranks
+from unlocked.items.context import data_titles
+from unlocked.items.table import NONE
+from unlocked.papers import PAPERS
+from unlocked.papers.run import Run
+from unlocked.planning.config import CONFIGS, read_yaml
+from unlocked.report import costs, headline
+from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
+from unlocked.report.headline import Comparison
+from unlocked.report.markdown import format_item, format_table, join_words
+from unlocked.report.sources import Sources, show
+from unlocked.store import archive
+
+Scales = Mapping[str, Sources]  # the shipped results, by scale
+Part = dict[str, Any]  # of a claim, from `claims.by_claim`
+DATA = {MANUAL_SCALE: "CIFAR-10", "reduced": "Fashion-MNIST"}  # the shipped scales, with their main data sets
+TOPICS = {  # the papers' claims in a few words, the most important first
+    "A7": "the gain on large rings",
+    "A2": "the match with twice the communication",
+    "A5": "the time saved per epoch (simulated)",
+    "A11": "the baseline's lead over all-reduce",
+    "A13": "uniform pairing",
+    "A14": "the communication counts",
+    "A12": "the higher loss with more workers",
+    "B1": "the lead of local guesses over noise",
+    "B4": "the gap to backpropagation",
+    "B8": "the lead of weights over activities",
+    "B13": "the alignment of guess and target",
+    "B9": "the lead of 8 over 16 blocks",
+    "B5": "the rank of NTK guesses",
+    "B14": "the effect of width",
+    "B10": "the effect of depth on noise",
+    "B11": "the intermediate target",
+    "B12": "the span",
+}
+IN_PART = "no verdict yet, but holds where run"
+OUTCOMES = {  # what the README calls a verdict; all others are `OPEN`
+    SUPPORTED: "reproduced",
+    NOT_SUPPORTED: "not reproduced",
+    claims.NO_DIFFERENCE: "not reproduced",
+    claims.INCONCLUSIVE: "inconclusive",
+}
+OPEN = "still to run"
+MOST_OPEN = 2  # claims without a verdict that the README names
+ROUTE = ("asynchronous baseline", "A²CiD²", "backpropagation", "local guess, weights", "noise, weights")
+
+
+def _read_claims(sources: Sources) -> dict[str, list[Part]]:
+    return {parts[0]["id"]: parts for parts in claims.by_claim(claims.read(sources.verdicts))}
+
+
+def _name_outcome(parts: list[Part]) -> str:
+    """Return the README's words for the verdict on a claim."""
+    judged = {part["verdict"] for part in parts if not part["limit"]} & {*OUTCOMES}
+    return OUTCOMES.get(parts[0]["claim_verdict"], IN_PART if judged == {SUPPORTED} else OPEN)
+
+
+def _name_claim(name: str, sources: Sources) -> str:
+    """Return a claim in a few words, with a note if only a perceptron was trained for it."""
+    planned = sources.plan.claims.get(name)
+    nets = {run.get("model.name") for run in planned.runs.values()} if planned else set()
+    topic = TOPICS.get(name, f"claim {name}")
+    return topic + " (perceptron)" * (nets == {"mlp"} and not topic.endswith(")"))
+
+
+def sum_up_claims(sources: Sources, paper: str) -> str:
+    """Return a line on which of a paper's claims were reproduced, and which not."""
+    judged = _read_claims(sources)
+    groups: dict[str, list[str]] = {outcome: [] for outcome in (*OUTCOMES.values(), IN_PART, OPEN)}
+    for name in dict.fromkeys([*TOPICS, *judged]):
+        if name in judged and (judged[name][0]["paper"], judged[name][0]["kind"]) == (paper, "published"):
+            groups[_name_outcome(judged[name])].append(_name_claim(name, sources))
+    if (more := len(groups[OPEN]) - MOST_OPEN) > 1:
+        groups[OPEN][MOST_OPEN:] = [f"{more} more claims"]
+    listed = [(outcome, join_words(names)) for outcome, names in groups.items() if names]
+    return " ".join(f"**{outcome.capitalize()}:** {names}." for outcome, names in listed)
+
+
+def _describe_ours(sources: Sources, found: Iterable[Comparison]) -> str:
+    """Describe data, width and length of the runs, for the heading of a table."""
+    runs = [run for one in found for run in one.runs]
+    if not runs:
+        return claims.NOT_RUN
+    return f"{data_titles(sources.runs.runs.loc[[run.id for run in runs]])}, {headline.describe_setting(runs)}"
+
+
+def _describe_theirs(paper: str) -> str:
+    return f"full width, {read_yaml(CONFIGS / paper / 'training.yaml')['optim']['epochs']} epochs"
+
+
+def _tabulate_acid(sources: Sources, fewest: int) -> str:
+    """Return our accuracies on the ring beside the paper's. Means of fewer than `fewest` seeds are not shown."""
+    found = {workers: headline.compare_acid(sources, workers) for workers in headline.WORKERS}
+    shown = [one for own in found.values() for one in own.values() if len(one.runs) >= fewest]
+    header = ["test accuracy (%)"]
+    rows = [[label] for label in headline.ACID_METHODS]
+    for workers, own in found.items():
+        header += [f"{workers} workers, ours", "*published*"]
+        for row, one in zip(rows, own.values(), strict=True):
+            row += ["too few seeds" if 0 < len(one.runs) < fewest else one.ours, one.published]
+    setting = f"ResNet-18, ring of simulated workers. Ours: {_describe_ours(sources, shown)}{_count_seeds(shown)}"
+    return f"{setting}. Published: {_describe_theirs('acid')}.\n\n{format_table(header, rows)}"
+
+
+def _tabulate_forward(sources: Sources, fewest: int) -> str:
+    """Return our accuracies in 8 blocks beside the paper's, for the methods with at least `fewest` seeds."""
+    found = [(label, one) for label, one in headline.compare_forward(sources) if len(one.runs) >= fewest]
+    shown = [one for _, one in found]
+    guided = [run for one in shown for run in one.runs if run.get("guess") == "local"]
+    is_narrow = any((run.get("model.auxiliary_width") or run.get("model.width")) < 1 for run in guided)
+    heads = (", narrow auxiliary nets" if is_narrow else ", auxiliary nets of the paper's size") * bool(guided)
+    setting = f"ResNet-18 in 8 blocks. Ours: {_describe_ours(sources, shown)}{heads}{_count_seeds(shown)}"
+    rows = [(label, one.ours, one.published) for label, one in found]
+    table = format_table(["test accuracy (%)", "ours", "*published*"], rows)
+    return f"{setting}. Published: {_describe_theirs('forward_gradient')}.\n\n{table}"
+
+
+def _count_seeds(found: Iterable[Comparison]) -> str:
+    counts = sorted({len(one.runs) for one in found})
+    if counts in ([], [1]):
+        return ", one seed" * bool(counts)
+    return f", {' or '.join(str(count) for count in counts if count > 1)} seeds" + " (without ±: one)" * (1 in counts)
+
+
+_TABULATE = {"acid": _tabulate_acid, "forward_gradient": _tabulate_forward}
+
+
+def write_headline(scales: Scales, paper: str) -> str:
+    """Return the README's result of a paper: what was reproduced, and the accuracies that have three seeds."""
+    sources = scales[MANUAL_SCALE]
+    table = _TABULATE[paper](sources, FEWEST)
+    text = f"### {PAPERS[paper].short}\n\n{sum_up_claims(sources, paper)}\n\n{table}"
+    if paper == "acid" and not headline.compare_acid(sources, max(headline.WORKERS))["A²CiD²"].runs:
+        text += (
+            "\n\nThe paper's main case, 64 workers, is not run yet. With 16 it shows no gain and no gap to all-reduce."
+        )
+    return text
+
+
+def write_accuracies(scales: Scales, paper: str) -> str:
+    """Return the README's table of a paper, also with the accuracies of fewer seeds."""
+    return _TABULATE[paper](scales[MANUAL_SCALE], 1)
+
+
+def write_rates(scales: Scales) -> str:
+    """Return the accuracies of ResNet-18 on the small ring, a row per method and a column per learning rate."""
+    sources = scales[MANUAL_SCALE]
+    rates = sorted({run.get("optim.lr") for run in sources.plan.runs.values() if run.get("model.name") == "resnet18"})
+    cells = {}
+    for label, one in headline.compare_acid(sources, min(headline.WORKERS)).items():
+        runs = {rate: headline.build_runs(sources, "acid", {**one.cell.settings, "optim.lr": rate}) for rate in rates}
+        cells[label] = {rate: headline.compare_runs(sources, one.cell, own).ours for rate, own in runs.items()}
+    rates = [rate for rate in rates if any(own[rate] != claims.NOT_RUN for own in cells.values())]
+    header = [f"test accuracy (%), {min(headline.WORKERS)} workers", *(f"learning rate {rate:g}" for rate in rates)]
+    return format_table(header, ([label, *(own[rate] for rate in rates)] for label, own in cells.items()))
+
+
+def write_item(scales: Scales, scale: str, name: str) -> str:
+    """Return a shipped table or figure, with the first sentence of its caption and a link to the whole."""
+    sources = scales[scale]
+    if name not in sources.plan.items or not (shown := show(sources.plan.items[name], sources))["built"]:
+        return f"`{name}` is not run at this scale."
+    link = link_item(sources.plan.items[name], sources)
+    title = f"[{shown['title']}]({link}.{'md' if shown['table'] else 'pdf'})"
+    return f"{title}. {shown['caption'].partition('. ')[0].removesuffix('.')}.\n\n{format_item(shown, link)}"
+
+
+def write_agreement(scales: Scales) -> str:
+    """Return for each paper how many of its accuracies were run, and how well they agree."""
+    sources = scales[MANUAL_SCALE]
+    rows = []
+    for key, paper in PAPERS.items():
+        item = sources.plan.item(f"{key}_agreement")
+        cells = sources.table(f"{key}/agreement.csv")
+        rho = correlate_ranks(cells)
+        nets = dict.fromkeys(costs.kind_of_training(sources.plan.runs[name]) for name in item.runs if key == "acid")
+        rows.append(
+            [
+                f"[{paper.short}]({link_item(item, sources)}.png)",
+                join_words(nets or ["ResNet-18"]),
+                f"{(cells['runs'] + cells['diverged'] > 0).sum()} of {len(cells)}",
+                NONE if pd.isna(rho) else f"{rho:.2f}".replace("-", "−"),
+                f"{cells['reproduced'].sum()} of {cells['orderings'].sum()}",
+            ]
+        )
+    return format_table(["paper", "our nets", "cells run", "rank correlation", "clear orderings reproduced"], rows)
+
+
+def _tabulate_parts(parts: Iterable[Part], *, published: bool) -> str:
+    header = ["claim", "measured", "claimed", "effect [95 % interval]", "seeds", "verdict on the part"]
+    rows = []
+    for part in parts:
+        name = f"{part['id']} {claims.KINDS[part['kind']]}".strip()
+        effect = [part["claimed"], part["interval"], str(part["n"] or NONE), part["verdict"]]
+        theirs = claims.format_printed_verdict(part)
+        rows.append(
+            [name, claims.label_part(part).removeprefix("· "), *effect, *[theirs and f"*{theirs}*"] * published]
+        )
+    return format_table([*header, *["*published*"] * published], rows)
+
+
+def write_effects(scales: Scales, scale: str, *names: str) -> str:
+    """Return some parts of claims, named like `A7.many`. Those that the scale does not have are left out."""
+    parts = {f"{name}.{part['part']}": part for name, own in _read_claims(scales[scale]).items() for part in own}
+    return _tabulate_parts((parts[name] for name in names if name in parts), published=False)
+
+
+def write_parts(scales: Scales, scale: str) -> str:
+    """Return all parts of all claims that were run at a scale."""
+    parts = [part for own in _read_claims(scales[scale]).values() for part in own if part["verdict"] != claims.NOT_RUN]
+    folder = f"{FROM_MANUAL}/{scale}/claims"
+    links = f"[All parts, with their conditions]({folder}/verdicts.md); [a figure of the effects]({folder}/effects.png)"
+    return f"The parts that were run. {links}.\n\n{_tabulate_parts(parts, published=True)}"
+
+
+def count_parts(parts: list[Part]) -> str:
+    """Return how many parts have a verdict if their claim has none, e.g. `1 of 3 parts judged`; else an empty text."""
+    deciding = [part["verdict"] for part in parts if not part["limit"]]
+    judged = sum(verdict in OUTCOMES for verdict in deciding)
+    return f"{judged} of {len(deciding)} parts judged" if judged and parts[0]["claim_verdict"] not in OUTCOMES else ""
+
+
+def _format_verdict(parts: list[Part]) -> str:
+    """Return a claim's verdict, followed by remarks on its parts and its caveats."""
+    if not parts:
+        return NONE
+    remarks = [count_parts(parts), *(f"{part['caveat']}: {part['verdict']}" for part in claims.caveats(parts))]
+    return "<br>".join([parts[0]["claim_verdict"], *(f"<sub>{remark}</sub>" for remark in remarks if remark)])
+
+
+def write_claims(scales: Scales, kind: str) -> str:
+    """Return a table for each paper with the verdicts on its `published` claims, or on the `others`."""
+    judged = {scale: _read_claims(scales[scale]) for scale in DATA}
+    known = {name: parts[0] for own in judged.values() for name, parts in own.items()}
+    is_published = kind == "published"
+    tables = []
+    for key, paper in PAPERS.items():
+        narrow = ", narrow auxiliary nets" * (key == "forward_gradient")
+        header = [paper.short, *["*by its own numbers*"] * is_published, DATA[MANUAL_SCALE], DATA["reduced"] + narrow]
+        rows = [
+            [
+                f"**{name}** {claims.statement(first)}",
+                *[f"*{first['claim_printed_verdict']}*"] * is_published,
+                *(_format_verdict(own.get(name, [])) for own in judged.values()),
+            ]
+            for name, first in known.items()
+            if first["paper"] == key and (first["kind"] == "published") == is_published
+        ]
+        tables.append(format_table(header, rows))
+    return "\n\n".join(tables)
+
+
+def write_costs(scales: Scales, scale: str) -> str:
+    """Return the run time of a scale's shipped runs, in total and by what was trained."""
+    runs = scales[scale].runs.runs
+    kinds = costs.by_kind(scales[scale])
+    rows = [(kind, str(count), f"{median:.0f}", f"{hours:.1f}") for kind, count, median, hours in kinds.itertuples()]
+    total = f"{plural(len(runs), 'run')}, {runs['wall_seconds'].sum() / 3600:.1f} core-hours."
+    return f"{total}\n\n{format_table([kinds.index.name, *kinds], rows)}"
+
+
+def write_histories(scales: Scales, scale: str) -> str:
+    """Return the targets of a scale for which the histories of all runs are shipped."""
+    sources = scales[scale]
+    known = archive.list_ids(sources.shipped_runs)
+    lines = ["| target | |", "|---|---|"]
+    for paper in PAPERS:
+        names = [f"`{item.id}`" for item in sources.items(paper) if item.runs and known.issuperset(item.runs)]
+        lines.append(f"| `{paper}_…` | {', '.join(names)} |")
+    return "\n".join(lines)
+
+
+def plan_route(sources: Sources) -> dict[str, tuple[Run, float, Comparison]]:
+    """Return the first run of each method of the reviewers' route, with the minutes that its fastest seed took."""
+    found = [*headline.compare_acid(sources, min(headline.WORKERS)).items(), *headline.compare_forward(sources)]
+    best = dict(sorted((pair for pair in found if pair[1].runs), key=lambda pair: len(pair[1].runs)))
+    seconds = sources.runs.column("wall_seconds")
+    return {
+        label: (one.runs[0], min(seconds[run.id] for run in one.runs) / 60, one)
+        for label in ROUTE
+        if (one := best.get(label))
+    }
+
+
+def write_route(scales: Scales) -> str:
+    """Return the commands with which reviewers train the main runs again on two cores, and what to expect."""
+    sources = scales[MANUAL_SCALE]
+    route = plan_route(sources)
+    cores: list[dict[str, float]] = [{}, {}]  # minutes by run
+    for run, minutes, _ in sorted(route.values(), key=lambda step: -step[1]):
+        min(cores, key=lambda core: sum(core.values()))[run.id] = minutes
+    where = f"--scale {MANUAL_SCALE} --results again"
+    lines = ["python3 reproduce.py data cifar10"]
+    lines += [f".venv/bin/unlocked train {where} --runs \\\n    {' '.join(core)} &" for core in cores if core]
+    lines += ["wait", f".venv/bin/unlocked runs {where} --against paper_figures/{MANUAL_SCALE}/runs.csv"]
+    rows = [(label, one.ours, one.published, f"{minutes:.0f}") for label, (_, minutes, one) in route.items()]
+    table = format_table(["test accuracy (%)", "ours, over seeds", "*published*", "minutes of one run"], rows)
+    took = f"On our two cores, this takes {max(sum(core.values()) for core in cores):.0f} minutes."
+    return "\n".join(["```", *lines, "```", "", took, "", table])
+
+
+WRITERS: dict[str, Callable[..., str]] = {  # by the first word of the marker
+    "headline": write_headline,
+    "accuracies": write_accuracies,
+    "rates": write_rates,
+    "item": write_item,
+    "agreement": write_agreement,
+    "effects": write_effects,
+    "parts": write_parts,
+    "claims": write_claims,
+    "costs": write_costs,
+    "histories": write_histories,
+    "route": write_route,
+}

@@ -1,0 +1,140 @@
+"""Finds our ResNet-18 runs on CIFAR-10 for the cells that the papers print, for the README's tables and picture.
+
+Runs are chosen by their settings and read from the table of runs. They have the scale's seeds, like the runs of every
+table, even if a claim has more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from typing import Any
+
+import pandas as pd
+
+from unlocked.items.cell import TableCell, matches
+from unlocked.items.comparison import NOT_RUN
+from unlocked.papers import PAPERS
+from unlocked.papers.run import Run
+from unlocked.planning.config import RunFactory
+from unlocked.report.markdown import join_words
+from unlocked.report.sources import Sources
+
+ACID_METHODS: Mapping[str, Mapping[str, Any]] = {  # label: settings of the paper's cells
+    "all-reduce": {"method": "allreduce"},
+    "asynchronous baseline": {"method": "baseline", "graph": "ring"},
+    "A²CiD²": {"method": "acid", "graph": "ring"},
+}
+WORKERS = (16, 64)  # the paper's largest ring without a gain, and its largest ring
+_LOCAL = {"guess": "local", "auxiliary": "cnn", "span": None}
+FORWARD_METHODS: Mapping[str, Mapping[str, Any]] = {
+    "backpropagation": {"item": "table_3", "guess": "global"},
+    "local learning": {"item": "table_4", "model.name": "resnet18_8", **_LOCAL},
+    "local guess, weights": {"item": "table_3", "space": "weight", **_LOCAL},
+    "local guess, activities": {"item": "table_3", "space": "activity", **_LOCAL},
+}
+_NOISE = {"item": "table_2", "guess": "random", "distribution": "gaussian"}
+NOISE = {"noise, weights": {"space": "weight", **_NOISE}, "noise, activities": {"space": "activity", **_NOISE}}
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """A published cell and our finished runs of it."""
+
+    cell: TableCell
+    runs: tuple[Run, ...]  # one per seed
+    accuracies: pd.Series  # final test accuracy in percent, of the runs that did not diverge
+    our_note: str = ""  # how our runs depart from the paper's recipe
+    their_note: str = ""  # how the published cell departs from ours
+
+    @property
+    def ours(self) -> str:
+        """Mean and standard deviation, as the tables print them."""
+        lost = len(self.runs) - len(self.accuracies)
+        notes = [f"({note})" for note in (f"{lost} diverged" * bool(lost), self.our_note) if note]
+        return " ".join(filter(None, [format_mean(self.accuracies), *notes])) if self.runs else NOT_RUN
+
+    @property
+    def published(self) -> str:
+        """The paper's value, in italics."""
+        value = " ± ".join(filter(None, (self.cell.value, self.cell.deviation)))
+        return f"*{value}*" + f" ({self.their_note})" * bool(self.their_note)
+
+
+def format_mean(values: pd.Series) -> str:
+    """Format mean and standard deviation. A single value has no deviation; without values the text is empty."""
+    if values.empty:
+        return ""
+    return f"{values.mean():.1f}" + (f" ± {values.std():.1f}" if len(values) > 1 else "")
+
+
+def compare_runs(sources: Sources, cell: TableCell, runs: Iterable[Run]) -> Comparison:
+    """Return a cell with those of the runs that are finished."""
+    known = sources.runs
+    finished = tuple(run for run in runs if run.id in known.runs.index)
+    rows = known.runs.reindex(index=[run.id for run in finished], columns=["test_accuracy", "diverged"])
+    return Comparison(cell, finished, 100 * rows["test_accuracy"][~rows["diverged"].astype(bool)].astype(float))
+
+
+def build_runs(sources: Sources, paper: str, experiment: Mapping[str, Any]) -> list[Run]:
+    """Return the runs of one of the paper's experiments with the scale's own training settings, one per seed."""
+    scale = sources.plan.scale
+    run = RunFactory(PAPERS[paper], scale, {}).run(scale.papers[paper].translate(experiment) or {})
+    return [replace(run, seed=seed) for seed in scale.seeds]
+
+
+def _list_cells(sources: Sources, paper: str) -> list[TableCell]:
+    cells = sources.plan.item(f"{paper}_agreement").cells
+    return [cell for cell in cells if cell.metric == "accuracy" and cell.settings["data.name"] == "cifar10"]
+
+
+def _find_cell(sources: Sources, paper: str, wanted: Mapping[str, Any]) -> TableCell:
+    return next(cell for cell in _list_cells(sources, paper) if matches({**cell.settings, "item": cell.item}, wanted))
+
+
+def _compare_cell(sources: Sources, paper: str, cell: TableCell) -> Comparison:
+    """Compare a cell with the runs of its table, or with the scale's ResNet-18 where the table has a perceptron."""
+    runs = [sources.plan.runs[name] for name in cell.runs]
+    if paper == "acid" and {run.get("model.name") for run in runs} != {"resnet18"}:
+        runs = build_runs(sources, paper, cell.settings)
+    return compare_runs(sources, cell, runs)
+
+
+def compare_all(sources: Sources, paper: str) -> list[Comparison]:
+    """Return all of a paper's accuracies on CIFAR-10 for which we have one with ResNet-18."""
+    found = (_compare_cell(sources, paper, cell) for cell in _list_cells(sources, paper))
+    return [one for one in found if len(one.accuracies)]
+
+
+def compare_acid(sources: Sources, workers: int) -> dict[str, Comparison]:
+    """Return the methods on a ring of so many workers, by label."""
+    cells = {label: _find_cell(sources, "acid", {**own, "workers": workers}) for label, own in ACID_METHODS.items()}
+    return {label: _compare_cell(sources, "acid", cell) for label, cell in cells.items()}
+
+
+def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:
+    """Return the main methods in 8 blocks with their labels.
+
+    The paper prints noise with the global target only for 16 blocks. It is listed at the paper's learning rate, and at
+    that of backpropagation if it was run with this.
+    """
+    paper = "forward_gradient"
+    cells = {label: _find_cell(sources, paper, own) for label, own in FORWARD_METHODS.items()}
+    rows = [(label, _compare_cell(sources, paper, cell)) for label, cell in cells.items()]
+    usual = build_runs(sources, paper, cells["backpropagation"].settings)[0].get("optim.lr")
+    for label, own in NOISE.items():
+        cell = _find_cell(sources, paper, own)
+        experiment = {**cell.settings, "model.name": "resnet18_8"}
+        for rate in dict.fromkeys([build_runs(sources, paper, experiment)[0].get("optim.lr"), usual]):
+            found = compare_runs(sources, cell, build_runs(sources, paper, experiment | {"optim.lr": rate}))
+            rows.append((label, replace(found, our_note=f"learning rate {rate:g}", their_note="16 blocks")))
+    return rows
+
+
+def describe_setting(runs: Sequence[Run]) -> str:
+    """Describe width and length of trainings, e.g. `1/8 of the width, 10 epochs`."""
+    widths = [str(Fraction(width).limit_denominator(999)) for width in sorted({run.get("model.width") for run in runs})]
+    epochs = [f"{one:g}" for one in sorted({run.get("optim.epochs") for run in runs})]
+    width = "full width" if widths == ["1"] else f"{join_words(widths)} of the width"
+    return f"{width}, {join_words(epochs)} epochs"
