@@ -17,21 +17,27 @@ from unlocked.planning.config import ROOT
 SOURCE = ROOT / "src" / "unlocked"
 FILES = sorted(SOURCE.rglob("*.py"))
 # Layers, from the lowest up. If several prefixes fit a module, the longest counts.
-FLOORS = {
-    "": 0,  # errors, settings, seeding and the like
-    "gossip": 1,
-    "forward_gradient": 1,
-    "vision": 1,
-    "items": 2,
-    "papers": 3,
-    "artifact": 4,
-    "record": 4,  # the public name of artifact.record
-    **dict.fromkeys(("config", "plan", "train", "bench"), 4),  # names from release 0.1.0, kept for compatibility
-    "claims": 5,
-    "report": 5,
-    "cli": 6,
-    "__main__": 6,
-}
+ORDER = [
+    ["", "_compat.aliases"],  # errors, settings, seeding, _utils and the like
+    ["fingerprint"],
+    ["gossip", "forward_gradient", "vision"],
+    ["items"],
+    ["papers"],
+    ["planning"],
+    ["store"],
+    ["analysis", "record"],
+    ["report"],
+    ["tracking"],
+    ["training"],
+    ["workflow", "_compat.run_lists"],
+    ["cli", "__main__"],
+    [
+        f"_compat.{path.stem}"
+        for path in (SOURCE / "_compat").glob("[!_]*.py")
+        if path.stem not in ("aliases", "run_lists")
+    ],
+]
+FLOORS = {prefix: number for number, prefixes in enumerate(ORDER) for prefix in prefixes}
 APART = {"gossip", "forward_gradient"}  # the methods, which do not import each other
 
 
@@ -109,10 +115,21 @@ def test_what_loads_nothing_heavy(code: str, heavy: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_the_artifact_knows_no_paper() -> None:
-    """The code in `artifact/` and the rules of the workflow do not mention any paper by name."""
+def test_every_package_has_a_floor() -> None:
+    packages = {path.parent.name for path in SOURCE.glob("*/__init__.py")}
+    assert packages - FLOORS.keys() == {"_compat", "_utils"}
+
+
+def test_only_tracking_imports_wandb() -> None:
+    users = {module for module in MODULES if any(name.startswith("wandb") for name in CODE.module(module).imports)}
+    assert {floor(module)[1] for module in users} == {"tracking"}
+
+
+def test_the_steps_from_settings_to_records_know_no_paper() -> None:
+    """These packages and the rules name no paper. Old formats and benchmarks have to."""
     rules = [ROOT / "Snakefile", *(ROOT / "workflow" / "rules").glob("*.smk")]
-    for path in [*(SOURCE / "artifact").glob("*.py"), *rules]:
+    steps = [path for name in ("planning", "store", "training", "workflow") for path in (SOURCE / name).glob("*.py")]
+    for path in [*(path for path in steps if path.stem not in ("migrations", "benchmarks")), *rules]:
         text = re.sub(r'""".*?"""|#.*', "", path.read_text(), flags=re.DOTALL)  # examples in docstrings are fine
         assert not re.search(rf"""["']({"|".join(PAPERS)})["']|papers\.({"|".join(PAPERS)})\b""", text), path
 

@@ -145,7 +145,7 @@ def tell_stale(plan: Plan, commit: str, same_results: bool) -> None:
     """Print the runs to train again after code changes since a commit, or record that their results are identical."""
     from unlocked.fingerprint import diff
 
-    found = diff.find_stale(commit, plan.runs)
+    found = diff.find_stale(commit, plan.runs, plan.overrides)
     print(*found.lines(plan.scale.name, len(plan.runs)), sep="\n")
     if same_results and found.runs:
         diff.declare_same(found)
@@ -307,7 +307,7 @@ def browse(arguments: argparse.Namespace) -> None:
 
 def bench(arguments: argparse.Namespace) -> int:
     """Measure the speed of this code relative to a baseline: gossip, processes or forward_gradient."""
-    from unlocked._compat.bench import command
+    from unlocked.workflow.benchmarks import command
 
     return subprocess.call([*command(arguments.name, arguments.turns, arguments.width), *["--json"] * arguments.json])
 

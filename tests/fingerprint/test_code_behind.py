@@ -10,11 +10,12 @@ import torch
 
 from unlocked import fingerprint
 from unlocked.papers import PAPERS
+from unlocked.papers.run import _list_classes
 from unlocked.planning import config
 from unlocked.training.runner import build_training, data_key, load_data
 
 PASSIVE = ("unlocked.vision.data.registry.Description",)  # only stores what a registration passes to it
-ROOT = Path(fingerprint.__file__).parent
+ROOT = Path(fingerprint.__file__).parents[1]
 SHORT = {"optim.batch_size": 32, "evaluation.points": 1}
 SMALL = {
     "acid": {**SHORT, "workers": 4, "optim.epochs": 0.5, "evaluation.train_limit": 32},
@@ -43,7 +44,7 @@ def executed(action):
     def look(frame, event, _):
         code = frame.f_code
         if event == "call" and code.co_filename.startswith(str(ROOT)) and code.co_name != "__getattr__":
-            files.setdefault(code.co_filename, set()).add(code.co_qualname.split(".")[0])
+            files.setdefault(code.co_filename, set()).add(code.co_qualname.partition(".<locals>")[0])
 
     gc.collect()  # close generators that earlier tests left open, which would count as calls
     sys.setprofile(look)
@@ -54,8 +55,9 @@ def executed(action):
     for file, names in files.items():
         parts = Path(file).relative_to(ROOT).with_suffix("").parts
         module = ".".join(["unlocked", *(part for part in parts if part != "__init__")])
-        if not fingerprint.carries(module):
-            yield from (f"{module}.{name}" for name in names if not name.startswith("<"))
+        if not fingerprint.carries(module) and module != "unlocked._compat":
+            depth = 2 if fingerprint.declares_settings(module) else 1  # settings count member by member
+            yield from (".".join([module, *name.split(".")[:depth]]) for name in names if not name.startswith("<"))
 
 
 @pytest.mark.parametrize(("paper", "settings"), RUNS.values(), ids=RUNS)
@@ -67,7 +69,7 @@ def test_what_a_training_executes_is_behind_its_fingerprint(paper, settings):
 
     def train():
         torch.manual_seed(0)
-        training = build_training(run, load_data(data_key(run)))
+        training = build_training(run, load_data(data_key(run)) if run.data_set else None)
         training.measure(0)
         for span in range(training.spans):
             for done, _ in enumerate(training.advance(span, 0)):
@@ -78,8 +80,8 @@ def test_what_a_training_executes_is_behind_its_fingerprint(paper, settings):
     pkgutil.resolve_name(run.trainer)  # import the trainer now, as code that runs at import does not count
     code = fingerprint.here()
     behind = run.code_behind
-    pieces = {label: piece for entry in run.entries for label, piece in code.behind(entry, *behind.values()).items()}
+    pieces = code.behind_run(run.entries, *behind.values(), _list_classes(type(run)))
     reached = {".".join(place) for piece in pieces.values() for place in piece.places}
-    registered = {label.rpartition(".")[2] for label in pieces}
-    known = reached | {*run.entries, *behind["without"], *PASSIVE}
+    registered = {label.rpartition(".")[2] for label in pieces if label.split(".")[-2].isupper()}
+    known = reached | {*pieces, *behind["without"], *PASSIVE}
     assert not {name for name in executed(train) if name not in known and name.rpartition(".")[2] not in registered}

@@ -1,16 +1,18 @@
 """Tests code fingerprints: which edits cause which runs to be trained and which figures to be drawn again."""
 
+import csv
 import json
 import shutil
 
 import pytest
 
 from unlocked import fingerprint
-from unlocked.fingerprint import Code, diff, history
+from unlocked.fingerprint import Code, history
 from unlocked.papers.acid.settings import Acid, AllReduce, Baseline
-from unlocked.papers.acid.study_settings import SharpnessAcid
 from unlocked.papers.forward_gradient.settings import HeadGuess
+from unlocked.papers.run import _list_classes
 from unlocked.planning.config import ROOT
+from unlocked.planning.plan import Plan
 
 RUNS = {
     "momentum": Acid(),
@@ -19,16 +21,21 @@ RUNS = {
     "allreduce": AllReduce(),
     "blocks": HeadGuess(),
 }
-PLACES = {"figures": ("figure_1", "figure_2", "figure_3", "figure_5"), "tables": ("table_2", "table_4")}
-ITEMS = {name: f"unlocked.papers.acid.{place}.{name}" for place, names in PLACES.items() for name in names}
-FIGURES = {name for name in ITEMS if name.startswith("figure")}
+PLACES = {"figures": ("doubled_rate", "figure_2", "graphs", "ring_curves"), "tables": ("graph_constants",)}
+ITEMS = {name: f"unlocked.papers.acid.items.{place}.{name}" for place, names in PLACES.items() for name in names}
 GOSSIP = {"momentum", "torus", "baseline"}
 
 
 def digests(folder):
     """Return the fingerprints of all runs, figures and tables above, for the code in a folder."""
     code = Code(folder)
-    runs = {name: [code.parts(entry, *run.code_behind.values()) for entry in run.entries] for name, run in RUNS.items()}
+    runs = {
+        name: sorted(
+            piece.digest
+            for piece in code.behind_run(run.entries, *run.code_behind.values(), _list_classes(type(run))).values()
+        )
+        for name, run in RUNS.items()
+    }
     return runs | {name: code.parts(path) for name, path in ITEMS.items()}
 
 
@@ -70,6 +77,10 @@ READING = {
     "a new law": ("gossip/clock.py", "@law\ndef gamma", LAW + "@law\ndef gamma"),
     "a new model": ("vision/models.py", '    "mlp": _mlp,\n', '    "mlp": _mlp,\n    "other": _mlp,\n'),
     "what a new model costs": ("vision/networks.py", CONV, '    "other": Network("other", 64, RESNET18),\n' + CONV),
+    "the cost of a run": ("papers/acid/settings.py", "images = 3 * gradients", "images = 4 * gradients"),
+    "the cost of a method": ("papers/forward_gradient/settings.py", "LOCAL_TARGET = 0.75", "LOCAL_TARGET = 0.5"),
+    "a check of settings": ("papers/acid/settings.py", "ordered = all(a < b", "ordered = all(a <= b"),
+    "a message": ("training/checkpoint.py", "continues from its checkpoint", "goes on"),
     "the command line": ("cli.py", "def plan(", "def planned("),
     "the workflow": ("planning/plan.py", "def _read_claims(", "def _read_every_claim("),
 }
@@ -99,6 +110,23 @@ EDITS = {
     "a model": ("vision/models.py", 'nonlinearity="relu"', 'nonlinearity="tanh"', NETS),
     "images": ("vision/data/splits.py", "torch.sub(pixels, shift)", "torch.add(pixels, shift)", set(RUNS)),
     "the mean of a data set": ("vision/data/cifar10.py", "0.4914", "0.5", set(RUNS)),
+    "half of the loop": (
+        "training/loop.py",
+        "range(first, training.spans)",
+        "range(first, training.spans // 2)",
+        set(RUNS),
+    ),
+    "half of the gradients": (
+        "papers/acid/settings.py",
+        "return total_gradients(",
+        "return 0.5 * total_gradients(",
+        NETS,
+    ),
+    "a default that ids omit": ("papers/acid/settings.py", '        "own",\n', '        "global",\n', GOSSIP),
+    "the images of a run": ("papers/run.py", "min(self.description.train,", "min(self.description.test,", set(RUNS)),
+    "what is loaded": ("training/runner.py", 'data.shape["size"]', "16", set(RUNS)),
+    "what is recorded": ("training/recorder.py", "float(one)", "float(one) / 2", set(RUNS)),
+    "a resumed training": ("training/checkpoint.py", "return span, done", "return span, 0", set(RUNS)),
     "another data set": ("vision/data/digits.py", "return ", "return None or ", set()),
     "a guess": ("forward_gradient/guesses.py", '"head", trains_heads=True', '"head", trains_heads=False', {"blocks"}),
 }
@@ -112,7 +140,7 @@ def test_what_an_edit_retrains(before, package, module, old, new, expected):
 
 DRAWN = {
     "one figure": ("papers/acid/items/figures.py", "def figure_2(context: Context) -> Figure:", {"figure_2"}),
-    "a constant that two use": ("papers/acid/items/figures.py", 'EPOCHS = "epochs', {"figure_1", "figure_5"}),
+    "a constant that two use": ("papers/acid/items/figures.py", 'EPOCHS = "epochs', {"doubled_rate", "ring_curves"}),
 }
 
 
@@ -154,29 +182,30 @@ def test_a_record_outlives_a_declaration(monkeypatch):
     The declaration changes the fingerprint of today's code, but not the one in the record.
     """
     run = Acid(seed=7)
-    declared = fingerprint.same_results()
-    made = {"code": run.code, "commit": "then"}
-    part = fingerprint.parts(*run.entries, **run.code_behind)[run.trainer]
-    monkeypatch.setattr(history, "code_at", lambda commit: fingerprint.here() if commit == "then" else None)
-    monkeypatch.setattr(fingerprint, "same_results", lambda: declared | {part: "0" * 16})
+    made = {"code": run.code, "pieces": run.pieces}
+    declared = fingerprint.same_results() | {run.pieces[run.trainer]: "0" * 16}
+    monkeypatch.setattr(fingerprint, "same_results", lambda: declared)
     today = Acid(seed=7)
     assert today.code != made["code"]
     assert history.gives_same_results(made, today)
-    assert not history.gives_same_results(made | {"commit": "another"}, today)
+    assert not history.gives_same_results(made | {"pieces": run.pieces | {run.trainer: "1" * 16}}, today)
+    assert not history.gives_same_results(made | {"pieces": {run.trainer: "0" * 16}}, today)
 
 
-def test_a_new_kind_of_run_makes_nothing_stale(tmp_path, monkeypatch):
-    """Adding a kind of run makes no run stale: the new kind has no results yet, and other kinds do not use its code."""
-    package = ROOT / "src" / "unlocked"
-    without = {str(package / "papers" / "acid"): ["sharpness.py"]}
-    shutil.copytree(package, tmp_path / "unlocked", ignore=lambda folder, _: without.get(folder, []))
-    monkeypatch.setattr(history, "code_at", lambda _: Code(tmp_path / "unlocked"))
-    assert not diff.find_stale("then", {"new": SharpnessAcid(), "old": Acid()}).runs
+@pytest.mark.parametrize(("scale", "others"), [("reduced", 624), ("photographs", 0)])
+def test_shipped_runs_are_valid_without_git(scale, others, monkeypatch):
+    """The `others` are from code before the first release of 0.2.0 that was never compared with today's."""
+    monkeypatch.setenv("PATH", "")
+    runs = Plan(scale).runs
+    with (ROOT / "paper_figures" / scale / "runs.csv").open(encoding="utf-8") as file:
+        rows = [row for row in csv.DictReader(file) if row["run"] in runs]
+    assert len(rows) > 400
+    assert sum(not history.gives_same_results(row, runs[row["run"]]) for row in rows) == others
 
 
 def test_the_table_of_declared_results_is_whole():
     known = json.loads(fingerprint.SAME.read_text())
-    assert all(len(part) == 16 for pair in known.items() for part in pair)
+    assert all(len(part) in (0, 16) or part.startswith("unlocked.") for pair in known.items() for part in pair)
     assert all(fingerprint.earliest(part) not in known for part in known)
 
 

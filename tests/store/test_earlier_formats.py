@@ -11,7 +11,6 @@ import yaml
 from unlocked import record as public
 from unlocked.analysis import claims
 from unlocked.errors import DataError
-from unlocked.fingerprint import history
 from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
 from unlocked.report import sources
@@ -21,13 +20,8 @@ from unlocked.store.migrations import read_stored_summary
 from unlocked.training import runner
 
 STORED = Path(__file__).parents[1] / "stored"
+MEASURES_MORE = "estimator_error"  # than in 0.1.0, so that its record of then opens but is not valid
 FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
-
-
-@pytest.fixture(autouse=True)
-def code(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Treat today's code as equivalent to commit `formats.LATER`, which records of 0.1.0 are compared with."""
-    monkeypatch.setattr(history, "gives_same_results", lambda made, run: made["commit"] == migrations.LATER)
 
 
 @pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: f"{folder.parts[-5]}-{folder.name}")
@@ -42,18 +36,18 @@ def test_records_open(folder: Path) -> None:
     assert one.run_id == one.run.id
     home = integrity.folder_of(folder.parents[2], one.run)
     assert record.load(home).summary == one.summary
-    assert integrity.matches_run(home, one.run)
+    assert integrity.matches_run(home, one.run) != (MEASURES_MORE in folder.name)
 
 
 def test_nothing_is_trained_again(tmp_path: Path) -> None:
     """Results of 0.1.0 are used as they are: no run is trained and no file is changed."""
     results = shutil.copytree(STORED / "0.1.0" / "results", tmp_path / "results")
     before = {path: path.read_bytes() for path in results.rglob("*") if path.is_file()}
-    runs = [record.load(path).run for path in FOLDERS if "0.1.0" in path.parts]
+    runs = [record.load(path).run for path in FOLDERS if "0.1.0" in path.parts and MEASURES_MORE not in path.name]
     assert runner.train(runs, results) == []
     assert {path: path.read_bytes() for path in results.rglob("*") if path.is_file()} == before
     table = public.load_all(results)
-    assert set(table["run_id"]) == {run.id for run in runs}
+    assert {name for name in table["run_id"] if MEASURES_MORE not in name} == {run.id for run in runs}
 
 
 def test_a_run_with_any_value_that_0_1_0_accepted_opens(tmp_path: Path) -> None:
@@ -89,16 +83,13 @@ def test_a_run_that_is_gone_opens(tmp_path: Path) -> None:
     assert (one.run_id, one.row()["clock.law"], one.config.clock.law) == (folder.name, "trace", "trace")
 
 
-def test_a_checkpoint_goes_on(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_checkpoint_goes_on(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """A checkpoint of an early commit of 0.2.0 is continued.
 
     One of 0.1.0 cannot be: one line says so, and the run restarts without it.
     """
     for release, resumed, words in (("844e00d", 1, "continues from its checkpoint"), ("0.1.0", 0, "only 0.1.0 can")):
         results = shutil.copytree(STORED / release / "results", tmp_path / release)
-        monkeypatch.setattr(history, "gives_same_results", lambda made, run: made["code"] == "833a729d0c4db39f")
         settings = {"study": "quadratic", "workers": 4, "quadratic.dimension": 5, "quadratic.horizon": 25}
         run = config.run_from({"paper": "acid", **settings, "evaluation.points": 4, "runtime.wandb": "disabled"})
         assert runner.train([run], results) == [run.id]
@@ -106,14 +97,23 @@ def test_a_checkpoint_goes_on(
         assert words in capfd.readouterr().err
 
 
+def test_a_run_of_no_scale_goes_on(tmp_path: Path) -> None:
+    """The record and the checkpoint of f06cba4 are of a graph that no shipped scale has."""
+    results = shutil.copytree(STORED / "f06cba4" / "results", tmp_path / "results")
+    [settings] = results.rglob("config.yaml")
+    done, stopped = (config.run_from_file(settings, [f"seed={seed}"]) for seed in (0, 1))
+    assert runner.train([done, stopped], results) == [stopped.id]
+    assert record.load(integrity.folder_of(results, stopped)).summary["provenance"]["resumed"] == 1
+
+
 def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
     """A record of a later version gives a one-line error; it is not treated as damaged, which would repeat the run."""
     folder = shutil.copytree(FOLDERS[-1], tmp_path / FOLDERS[-1].name)
     run = record.load(folder).run
     summary = read_stored_summary(folder)
-    (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.FORMAT + 1}))
+    (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.RECORD_FORMAT + 1}))
     for use in (lambda: record.load(folder), lambda: integrity.matches_run(folder, run)):
-        with pytest.raises(DataError, match=r"has format 3, and this version reads 1 to 2: update unlocked$"):
+        with pytest.raises(DataError, match=r"has format 4, and this version reads 1 to 3: update unlocked$"):
             use()
 
 

@@ -140,6 +140,11 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "fingerprint.history": {
         "agrees": "gives_same_results",
+        "carried": "_compat.fingerprints.carried",
+        "code_at": "_compat.fingerprints.code_at",
+        "digest_then": "_compat.fingerprints.digest_then",
+        "parts_of": "_compat.fingerprints.parts_of",
+        "text_digest": "_compat.fingerprints.text_digest",
     },
     "fingerprint.normal_form": {
         "Written": "NormalForm",

@@ -1,16 +1,13 @@
-"""Runs the benchmarks of `unlocked bench`. `measure`, `table` and `Options` are kept for programs written for 0.1.0."""
+"""Benchmarks as functions, kept for programs written for 0.1.0. New code calls `unlocked bench`."""
 
 from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from dataclasses import dataclass
 
 from unlocked.errors import choose
-from unlocked.planning.config import ROOT
-
-BENCHES = ("gossip", "processes", "forward_gradient")
+from unlocked.workflow.benchmarks import BENCHES, command
 
 
 @dataclass(frozen=True)
@@ -20,12 +17,6 @@ class Options:
     turns: int = 7  # timings of each implementation
     gradients: int = 256  # ignored: each benchmark now sets this itself
     width: float = 1.0  # width of the net in forward_gradient
-
-
-def command(name: str, turns: int, width: float) -> list[str]:
-    """Return the command line that runs a benchmark in a separate process."""
-    script = str(ROOT / "benchmarks" / "ratios.py")
-    return [sys.executable, script, choose("bench", name, BENCHES), "--turns", str(turns), "--width", str(width)]
 
 
 def measure(name: str, options: Options) -> dict[str, float]:

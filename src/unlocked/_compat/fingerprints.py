@@ -1,23 +1,70 @@
-"""What earlier releases offered for comparing fingerprints."""
+"""How earlier releases compared a record's code with today's: by reading its commit. Records now list their pieces."""
 
+from __future__ import annotations
+
+import atexit
+import functools
+import io
+import json
+import shutil
+import tarfile
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
-# Code digests of 0.1.0, each with that of the commit LATER, which produces identical histories except for rounding.
-LATER = "844e00ddb9803029c64f60e1cb5cc7f8bd414dee"
+from unlocked import fingerprint
+from unlocked.fingerprint import Code, history
+from unlocked.fingerprint.source_index import git
+from unlocked.papers.run import Run
 
-
-SAME_RESULTS = {
-    "993073e2e7dd178e": "833a729d0c4db39f",  # gossip
-    "cb8357272c176e01": "833a729d0c4db39f",  # gossip studies that train no network
-    "a9d8dc8eeb9b04af": "985a51aed8c7268e",  # all-reduce
-    "2712fcd5d28b48f0": "907c2292609b6cf6",  # processes
-    "57f76ef3858ab024": "0c3d10fb13ae882a",  # forward gradients
-    # studies of untrained networks; the one of the estimator's error now measures more than in 0.1.0
-    "f2c2aec61498a6d5": "4b2f6609fbfe66c1",
-}
+LATER = "844e00ddb9803029c64f60e1cb5cc7f8bd414dee"  # gives the results of 0.1.0, except for rounding
+SAME_RESULTS = history.table()["release_0_1_0"]
+_ADDED = {*fingerprint.ENGINE, *fingerprint.LOADING} - {fingerprint.LOADER}
 
 
 def replace_code_of_0_1_0(provenance: dict[str, Any]) -> dict[str, Any]:
     """Replace the code of release 0.1.0 in a record's provenance by the commit LATER, which gives the same results."""
     later = SAME_RESULTS.get(provenance["code"])
     return provenance | {"code": later, "commit": LATER} if later else provenance
+
+
+def digest_then(code: Code, run: Run) -> str:
+    """Return the fingerprint that a record of `run` got from earlier code, with the equivalences declared then."""
+    declared = next(code.source.folder.rglob(fingerprint.SAME.name), None)
+    if declared is None:
+        return text_digest(code, run.trainer)
+    return fingerprint.combined(parts_of(code, run, json.loads(declared.read_text(encoding="utf-8"))))
+
+
+def parts_of(code: Code, run: Run, known: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return what `fingerprint.parts` returns, but for the given code. `known`: see `fingerprint.earliest`."""
+    behind = run.code_behind
+    found = (code.parts(entry, behind["named"], behind["without"]) for entry in run.entries if entry not in _ADDED)
+    return {label: fingerprint.earliest(part, known) for one in found for label, part in one.items()}
+
+
+@functools.cache
+def code_at(commit: str) -> Code | None:
+    """Return the package's code at a commit, or None if there is no repository that has the commit."""
+    if (packed := git("archive", commit or "no-commit", "src/unlocked")) is None:
+        return None
+    folder = tempfile.mkdtemp()
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
+        archive.extractall(folder, filter="data")
+    return Code(Path(folder) / "src" / "unlocked")
+
+
+def text_digest(code: Code, trainer: str) -> str:
+    """Return a trainer's digest of the old kind: of the whole text of its module and of all that it imports."""
+    source = code.source
+    names = source.closure([trainer.rpartition(".")[0]], stop=carried)
+    return fingerprint.digest(*(f"{name}\n{source.module(name).text}" for name in names))
+
+
+def carried(module: str) -> bool:
+    """Return whether a module was left out of digests of the old kind."""
+    settings = module.startswith("unlocked.papers.") and module.endswith(("settings", ".paper"))
+    others = ("unlocked", "unlocked.errors", "unlocked.settings", "unlocked.fingerprint", "unlocked.papers.run")
+    return settings or module in others or module.startswith("unlocked.artifact")

@@ -8,8 +8,7 @@ from typing import Any
 from torch import fx, nn
 
 from unlocked.errors import SettingError, named
-
-REMEDY = "write its blocks as an nn.Sequential"
+from unlocked.forward_gradient.tracing import REMEDY
 
 
 class Tracer(fx.Tracer):

@@ -9,7 +9,8 @@ from pathlib import Path
 from unlocked.errors import SettingError, named
 from unlocked.papers.run import Run
 from unlocked.planning import config
-from unlocked.store.integrity import folder_of, read_stored_summary
+from unlocked.store.integrity import folder_of
+from unlocked.store.migrations import read_summary
 
 
 def read_list(path: Path) -> list[tuple[Run, list[str]]]:
@@ -26,4 +27,4 @@ def read_list(path: Path) -> list[tuple[Run, list[str]]]:
 
 def index_text(runs: Iterable[Run], results: Path) -> str:
     """Return one line per run, with its id and the digest of its record."""
-    return "".join(f"{run.id} {read_stored_summary(folder_of(results, run)).get('digest')}\n" for run in runs)
+    return "".join(f"{run.id} {read_summary(folder_of(results, run)).get('digest')}\n" for run in runs)

@@ -51,7 +51,7 @@ def verdicts(numbers: pd.DataFrame, _: Context) -> Table:
 
 
 @drawn_from(judge_claims)
-def effects(numbers: pd.DataFrame, _: Context) -> Canvas:
+def effects(numbers: pd.DataFrame, context: Context) -> Canvas:  # noqa: ARG001
     """Plot the part that decided each claim: mean, interval, threshold and claimed range; one panel per unit.
 
     Claims that were not run are left out, unless none was run. Hollow markers show claims with parts that were not run.

@@ -9,7 +9,7 @@ Code with the same normal form gives identical results. For example, these two f
     def half(x):
         return x / 2  # exact
 
-Left out are comments, layout, docstrings, annotations, error messages, help texts of settings, and how a registered
+Left out are comments, layout, docstrings, annotations, messages, help texts of settings, and how a registered
 thing is shown in figures (`SHOWN`). The module of a definition is left out too, so that definitions can be moved.
 """
 
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from unlocked.fingerprint.source_index import LOOSE, WHOLE, Definition, Module, SourceIndex, defined_names, is_for_types
 
@@ -32,6 +32,8 @@ class NormalForm:
     text: str
     uses: set[Definition]  # definitions
     picks: set[Definition]  # registries of which it uses one entry, which a setting names
+    attributes: set[str] = field(default_factory=set)  # names that it reads from other objects
+    own: set[str] = field(default_factory=set)  # names that it reads from `self`
 
 
 def normalise_definition(source: SourceIndex, place: Definition) -> NormalForm:
@@ -48,7 +50,7 @@ def normalise_nodes(source: SourceIndex, module: Module, nodes: Iterable[ast.AST
     writer = Writer(source, module)
     for node in nodes:
         writer.write(node)
-    return NormalForm(" ".join(writer.words), writer.uses, writer.picks)
+    return NormalForm(" ".join(writer.words), writer.uses, writer.picks, writer.attributes, writer.own)
 
 
 class Writer:
@@ -63,6 +65,8 @@ class Writer:
         self.words: list[str] = []
         self.uses: set[Definition] = set()
         self.picks: set[Definition] = set()
+        self.attributes: set[str] = set()
+        self.own: set[str] = set()
         self.unseen: tuple[str, ...] = ()  # keywords to leave out at the moment
         self.local: frozenset[str] = frozenset()  # arguments and variables of the function that is being written
 
@@ -133,6 +137,8 @@ class Writer:
 
     def Call(self, node: ast.Call) -> None:
         """Write a call. Of `setting(default, help, ...)` only the default counts; the rest explains and checks it."""
+        if isinstance(node.func, ast.Name) and node.func.id in ("getattr", "hasattr"):
+            self.attributes |= {str(name.value) for name in node.args[1:2] if isinstance(name, ast.Constant)}
         is_setting = isinstance(node.func, ast.Name) and node.func.id == "setting"
         self.fields(ast.Call(node.func, node.args[:1], []) if is_setting else node)
 
@@ -159,6 +165,9 @@ class Writer:
         while isinstance(value, ast.Attribute):
             parts = [value.attr, *parts]
             value = value.value
+        is_own = isinstance(value, ast.Name) and value.id == "self"
+        self.own.update(parts[:is_own])
+        self.attributes.update(parts[is_own:])
         if isinstance(value, ast.Name):
             self.refer([value.id, *parts])
         else:
@@ -190,4 +199,6 @@ def computes_nothing(node: ast.AST) -> bool:
     """Return whether a node computes nothing. Imports count only where the imported names are used."""
     text = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
     bare = isinstance(node, ast.AnnAssign) and node.value is None
-    return text or bare or isinstance(node, (ast.Import, ast.ImportFrom, ast.Pass)) or is_for_types(node)
+    call = node.value if isinstance(node, ast.Expr) else None
+    message = isinstance(call, ast.Call) and isinstance(call.func, ast.Name) and call.func.id in ("say", "print")
+    return text or bare or message or isinstance(node, (ast.Import, ast.ImportFrom, ast.Pass)) or is_for_types(node)

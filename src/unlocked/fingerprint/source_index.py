@@ -12,7 +12,7 @@ from __future__ import annotations
 import ast
 import os
 import subprocess
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
@@ -46,7 +46,7 @@ class Definition(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """An entry of a registry, which is a dictionary at the top level of a module."""
+    """An entry of a registry, which is a dictionary at the top level of a module, or a member of a class."""
 
     registry: Definition
     name: str
@@ -225,3 +225,23 @@ class SourceIndex:
         if isinstance(value, ast.Dict):
             for key, node in zip(value.keys, value.values, strict=True):
                 yield Entry(registry, str(getattr(key, "value", "")), registry.module, node)
+
+    def is_class(self, place: Definition) -> bool:
+        """Return whether a definition is that of a class."""
+        return isinstance(self.module(place.module).definitions.get(place.name), ast.ClassDef)
+
+    def members(self, bases: Iterable[Definition], names: Container[str]) -> Iterator[Entry]:
+        """Yield the members with these `names` that a class has, given the class and its `bases` in their order.
+
+        Fields are left out, since a run's id covers their values, except those that it omits at their default.
+        """
+        hidden: set[str] = set()
+        for owner in bases:
+            module = self.find(owner.module)
+            for node in getattr(module and module.definitions.get(owner.name), "body", ()):
+                for name in (name for name in defined_names(node) if name in names and name not in hidden):
+                    text = ast.unparse(node)
+                    if "= setting(" not in text or "later=True" in text:
+                        yield Entry(owner, name, owner.module, node)
+                    if "super()" not in text:
+                        hidden.add(name)

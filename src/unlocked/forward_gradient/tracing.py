@@ -19,11 +19,12 @@ import torch
 from torch import Tensor, fx, nn
 from torch.utils.checkpoint import checkpoint
 
-from unlocked._compat.plain_tracing import REMEDY
 from unlocked.errors import SettingError, choose, named
 from unlocked.forward_gradient import recording, stretches
 from unlocked.forward_gradient.recording import Answers, Recording
 from unlocked.forward_gradient.stretches import Path
+
+REMEDY = "write its blocks as an nn.Sequential"
 
 KEPT = 128  # paths; older ones are recorded again when they are needed
 

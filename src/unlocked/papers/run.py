@@ -12,14 +12,15 @@ import hashlib
 import json
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, ClassVar, TypeVar
 
 from unlocked import fingerprint
 from unlocked.errors import SettingError
+from unlocked.fingerprint.source_index import Definition
 from unlocked.forward_gradient.method import PRECISIONS
 from unlocked.papers.base import total_gradients
-from unlocked.settings import Settings, flatten, plain, setting
+from unlocked.settings import Settings, flatten, plain, setting, specs
 from unlocked.vision.data import AUGMENTATIONS, DATASETS, Description, there
 from unlocked.vision.data.registry import choose_data_set
 from unlocked.vision.networks import check_width
@@ -311,17 +312,35 @@ class Run(Settings):
     @functools.cached_property
     def entries(self) -> tuple[str, ...]:
         """Dotted paths of the code that the run uses directly; `fingerprint` also follows what this code calls."""
-        return (self.trainer, *self.answers, *[fingerprint.LOADER] * (self.data_set is not None))
+        loading = fingerprint.LOADING if self.data_set is not None else ()
+        return (self.trainer, *self.answers, *fingerprint.ENGINE, *loading)
+
+    @functools.cached_property
+    def pieces(self) -> dict[str, str]:
+        """Digests of the pieces of code that decide the run's results, by name."""
+        return fingerprint.parts(*self.entries, **self.code_behind, classes=_list_classes(type(self)))
 
     @functools.cached_property
     def code(self) -> str:
-        """Fingerprint of the code that the run depends on."""
-        return fingerprint.training(*self.entries, **self.code_behind)
+        """Fingerprint of the code that decides the run's results."""
+        return fingerprint.combined(self.pieces)
 
     @functools.cached_property
     def id(self) -> str:
         """The run's unique name: `slug`, seed, and the first 8 hex digits of the hash."""
         return f"{self.slug()}-s{self.seed}-{self.hash[:8]}"
+
+    @property
+    def group(self) -> str:
+        """The name of all runs that differ only in the seed, e.g. `acid-ring-n64-r1-1a2b`."""
+        return f"{self.slug()}-{replace(self, seed=0).hash[:4]}"
+
+
+@functools.cache
+def _list_classes(kind: type[Settings]) -> fingerprint.Classes:
+    """Return a class of settings and those nested in it, each followed by its bases."""
+    own = tuple(Definition(base.__module__, base.__name__) for base in kind.__mro__ if base not in Settings.__mro__)
+    return (own, *(bases for spec in specs(kind) if spec.nested for bases in _list_classes(spec.kind)))
 
 
 @dataclass(frozen=True)

@@ -18,7 +18,8 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.settings import Settings, dotted, flatten, names, nest, specs
 
-FORMAT = 2  # current format of records, checkpoints, tables of runs, settings files and chosen learning rates
+FORMAT = 2  # current format of checkpoints, tables of runs, settings files and chosen learning rates
+RECORD_FORMAT = 3  # current format of the summaries of records; since 3, they may list the pieces of their code
 SCALE_FORMAT = 3  # current format of scale files; since 3, the numbers of figures and tables are the papers' own
 SINCE = "was removed in 0.2.0, see CHANGELOG.md"
 

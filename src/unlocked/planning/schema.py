@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from unlocked import fingerprint
+from unlocked._compat import resolve_path
 from unlocked.errors import SettingError, choose
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale
@@ -74,6 +75,11 @@ class ItemConfig(Settings):
         (), "cells of the learning-rate sweep, e.g. mlp*; if the scale has them, their runs replace `needs`"
     )
     view: tuple[str, ...] = setting((), "metrics in a saved W&B view of its runs")
+
+    def __post_init__(self) -> None:
+        if isinstance(self.build, str):
+            object.__setattr__(self, "build", resolve_path(self.build))
+        super().__post_init__()
 
     def check(self) -> None:
         self.refuse_unless(fingerprint.exists(self.build), "build", "must be the dotted path of a function")

@@ -20,7 +20,8 @@ from unlocked.papers.run import Run
 from unlocked.planning import resources
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import Sources
-from unlocked.store.integrity import folder_of, read_stored_summary
+from unlocked.store.integrity import folder_of
+from unlocked.store.migrations import read_summary
 from unlocked.vision.networks import NETWORKS
 
 TAKEN = ["s", "cpu_time", "max_rss"]  # benchmark columns: wall and CPU time in seconds, peak memory in MB
@@ -94,7 +95,7 @@ def by_item(took: pd.DataFrame, needs: Mapping[str, Sequence[str]]) -> pd.DataFr
 def costs_of_record(run: Run, results: Path) -> dict[str, float]:
     """Return the costs `TAKEN` of a run from its record, counting all its cores as busy throughout."""
     try:
-        summary = read_stored_summary(folder := folder_of(results, run))
+        summary = read_summary(folder := folder_of(results, run))
     except OSError:
         raise DataError(f"{folder} has no record: build a figure or table that needs the run first") from None
     seconds = summary["durations"]["wall_seconds"]

@@ -26,7 +26,6 @@ from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report import html_images
 from unlocked.report.sources import Sources, origin_of, show
 from unlocked.settings import flatten
-from unlocked.tracking.logger import group_of
 
 MEDIA = {".png": "image/png", ".pdf": "application/pdf", ".csv": "text/csv;charset=utf-8", ".tex": "application/x-tex"}
 TEMPLATES = config.ROOT / "workflow" / "report"
@@ -294,7 +293,7 @@ def render(sources: Sources) -> str:
     options: dict[str, Any] = {"autoescape": True, "trim_blocks": True, "lstrip_blocks": True}
     environment = Environment(loader=FileSystemLoader(TEMPLATES), undefined=StrictUndefined, **options)
     filters = (data_uri, human_bytes, measured, html_images.preview, html_images.tiles, plural)
-    groups = {name: group_of(run) for name, run in sources.plan.runs.items()}
+    groups = {name: run.group for name, run in sources.plan.runs.items()}
     environment.filters |= {f.__name__: f for f in filters} | {"group": lambda name: groups.get(name, name)}
     environment.filters |= {"published": _format_published, "headers": _shorten_headers}
     return environment.get_template("page.html.j2").render(

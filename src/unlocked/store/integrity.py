@@ -19,7 +19,7 @@ from unlocked._utils.console import say
 from unlocked.errors import StorageError, named
 from unlocked.fingerprint import history
 from unlocked.papers.run import Run
-from unlocked.planning.migrations import FORMAT, NewerFormatError, check_format
+from unlocked.planning.migrations import RECORD_FORMAT, NewerFormatError, check_format
 from unlocked.store import migrations
 
 FILES = ("config.yaml", "history.parquet")  # files of a record, besides its summary
@@ -47,7 +47,7 @@ def hash_summary(summary: dict[str, Any]) -> str:
 
 def seal_summary(summary: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Return a summary with three entries added: its format, the digests of the files in `folder`, and its own."""
-    summary = summary | {"format": FORMAT, "files": {name: hash_file(folder / name) for name in FILES}}
+    summary = summary | {"format": RECORD_FORMAT, "files": {name: hash_file(folder / name) for name in FILES}}
     return summary | {"digest": hash_summary(summary)}
 
 
@@ -64,7 +64,7 @@ def find_damage(folder: Path) -> str | None:
     """
     try:
         summary = migrations.read_stored_summary(folder)
-        check_format(summary, folder)
+        check_format(summary, folder, RECORD_FORMAT)
         if summary["run_id"] != folder.name.removesuffix(".partial"):
             return f"its summary is that of {summary['run_id']}"
         if "digest" not in summary:

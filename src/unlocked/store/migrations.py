@@ -131,7 +131,7 @@ def read_record(folder: Path) -> tuple[Run, pd.DataFrame, dict[str, Any]]:
 
 def upgrade_checkpoint(stored: Mapping[str, Any], where: Path, images: str) -> dict[str, Any]:
     """Return a checkpoint in today's format. One without a checksum of its data is taken to be of these `images`."""
-    return {"images": images, **check_format(stored, where)}
+    return {"images": images, "pieces": None, **check_format(stored, where)}
 
 
 def upgrade_table(rows: pd.DataFrame, where: Path, **missing: Any) -> pd.DataFrame:

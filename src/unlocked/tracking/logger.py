@@ -23,7 +23,6 @@ import urllib.request
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -284,8 +283,8 @@ def share_wandb() -> subprocess.Popen[str]:
 
 
 def group_of(run: Run) -> str:
-    """Return the group name of runs that differ only in the seed, e.g. `acid-ring-n64-r1-1a2b`."""
-    return fit_name(f"{run.slug()}-{replace(run, seed=0).hash[:4]}", LONGEST_NAME, "")
+    """Return `run.group` as W&B accepts it."""
+    return fit_name(run.group, LONGEST_NAME, "")
 
 
 def tags_of(run: Run, items: Iterable[str], commit: str | None) -> list[str]:

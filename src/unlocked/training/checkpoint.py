@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from operator import index
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import torch
 
@@ -17,9 +17,6 @@ from unlocked.papers.base import Training
 from unlocked.planning.migrations import FORMAT, NewerFormatError
 from unlocked.store import integrity, migrations, provenance, record
 from unlocked.training.recorder import Recorder
-
-if TYPE_CHECKING:
-    pass
 
 
 class UnusableCheckpoint(Exception):
@@ -82,7 +79,9 @@ class Checkpoint:
         """
         run = self.recorder.run
         settings, _, code = state["identity"].partition(" ")
-        same_code = code == self.recorder.code or history.gives_same_results({"code": code}, run)
+        same_code = code == self.recorder.code or history.gives_same_results(
+            {"code": code, "pieces": state["pieces"]}, run
+        )
         return settings == run.hash and state["images"] == self.images and same_code
 
     def tell_of_0_1_0(self) -> None:
@@ -105,8 +104,10 @@ class Checkpoint:
         recorder.rows = state["rows"]
         recorder.resumed = state["resumed"] + 1
         recorder.started -= state["seconds"]
-        where = f"after {human_time(recorder.seconds)} of training, in part {span + 1} of {self.training.spans}"
-        say(f"{recorder.folder.name} continues from its checkpoint, {where}")
+        say(
+            f"{recorder.folder.name} continues from its checkpoint, after {human_time(recorder.seconds)} of training, "
+            f"in part {span + 1} of {self.training.spans}"
+        )
         return span, done
 
     def save_if_due(self, span: int, done: int) -> None:
@@ -120,11 +121,16 @@ class Checkpoint:
             state = {
                 "format": FORMAT,
                 "identity": self.identity,
+                "pieces": recorder.run.pieces,
                 "commit": provenance.describe_process()["commit"],
+                "images": self.images,
+                "training": self.training.state(),
+                "span": span,
+                "done": done,
+                "rows": recorder.rows,
+                "seconds": recorder.seconds,
+                "resumed": recorder.resumed,
             }
-            state |= {"images": self.images}
-            state |= {"training": self.training.state(), "span": span, "done": done}
-            state |= {"rows": recorder.rows, "seconds": recorder.seconds, "resumed": recorder.resumed}
             save_checkpoint(state, self.folder)
             self.saved = time.monotonic()
         if stop:

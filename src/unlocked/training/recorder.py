@@ -53,6 +53,22 @@ class Stop:
         self.requested = number
 
 
+def to_rows(measured: Measurement, seconds: float) -> list[dict[str, Any]]:
+    """Return the rows of the history for an evaluation that was made after so many seconds."""
+    at = {name: getattr(measured, name) for name in ("step", "epoch", "virtual_time")} | {"wall_time": seconds}
+    rows: list[dict[str, Any]] = []
+    for metric, value in measured.metrics.items():
+        values = [(-1, value)] if isinstance(value, (int, float)) else enumerate(value)
+        rows += [at | {"metric": metric, "index": index, "value": float(one)} for index, one in values]
+    return rows
+
+
+def final_metrics(rows: Iterable[Mapping[str, Any]]) -> dict[str, float | None]:
+    """Return the last value of every metric of the whole run; None if it is not finite."""
+    last = {row["metric"]: row["value"] for row in rows if row["index"] < 0}
+    return {name: value if math.isfinite(value) else None for name, value in last.items()}
+
+
 class Recorder:
     """Collects the history of a run, copies it to W&B, and writes the record at the end."""
 
@@ -76,11 +92,7 @@ class Recorder:
 
     def log(self, measured: Measurement) -> None:
         """Record an evaluation. Metrics of single workers or blocks are sequences in the order of their index."""
-        at = {name: getattr(measured, name) for name in ("step", "epoch", "virtual_time")} | {"wall_time": self.seconds}
-        rows: list[dict[str, Any]] = []
-        for metric, value in measured.metrics.items():
-            values = [(-1, value)] if isinstance(value, (int, float)) else enumerate(value)
-            rows += [at | {"metric": metric, "index": index, "value": float(one)} for index, one in values]
+        rows = to_rows(measured, self.seconds)
         self.rows += rows
         self._mirror.send(self.rows, self.resumed > 0)
         text = " ".join(f"{row['metric']}={row['value']:.4g}" for row in rows if row["index"] < 0)
@@ -88,12 +100,11 @@ class Recorder:
 
     def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
         """Write the record and close the W&B run."""
-        last = {row["metric"]: row["value"] for row in self.rows if row["index"] < 0}
         summary: dict[str, Any] = {
             "run_id": self.folder.name,
             "config_hash": self.run.hash,
             "status": status,
-            "metrics": {name: value if math.isfinite(value) else None for name, value in last.items()},
+            "metrics": final_metrics(self.rows),
             "counts": dict(counts),
             "durations": {"wall_seconds": round(self.seconds, 3)},
             "peak_memory_mb": peak_memory_mb(self.run.device),
@@ -102,6 +113,7 @@ class Recorder:
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,
+                "pieces": self.run.pieces,
                 "data": {name: getattr(data, name) for name in NO_DATA} if data else NO_DATA,
                 "resumed": self.resumed,
             },

@@ -64,7 +64,15 @@ def preload(run: Run) -> None:
         SHARED[key] = load_data(key)
 
 
+def prepare_torch(run: Run) -> None:
+    """Set torch's threads, and make its results repeatable."""
+    torch.set_num_threads(run.runtime.threads)
+    deterministic_kernels()
+    torch.utils.deterministic.fill_uninitialized_memory = False  # a pass over each new tensor, which nothing reads
+
+
 def build_training(run: Run, data: Dataset | None) -> Training:
+    """Return a run's training before its first step."""
     training: Training = pkgutil.resolve_name(run.trainer)(run, data)
     return training
 
@@ -137,9 +145,7 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         record.set_damaged_aside(folder)
         if (seconds := run.estimate().seconds) > 60:
             print(f"{run.id} takes about {human_time(seconds)}", flush=True)
-        torch.set_num_threads(run.runtime.threads)
-        deterministic_kernels()
-        torch.utils.deterministic.fill_uninitialized_memory = False  # a pass over each new tensor, which nothing reads
+        prepare_torch(run)
         allocator.release_freed_memory()
         training = build_training(run, data)
         recorder = Recorder(folder, run, items, stop)

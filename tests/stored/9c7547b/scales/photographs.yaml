@@ -1,0 +1,365 @@
+# The papers' kind of images, with nets and trainings that are small enough for two cores: all of CIFAR-10, and
+# ResNet-18 with BatchNorm and an eighth of the width. Each of 16 workers computes 1950 gradients, as many as each of
+# the papers' 64 workers.
+format: 3
+about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
+seeds: [0, 1, 2]
+# Two more seeds for claims that the first three left undecided; `unlocked claims --power` gave their number.
+more_seeds: [3, 4]
+undecided: [A7, B1]
+pilot_seeds: [100]
+acid:
+  about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width, 10 epochs
+  workers: [4, 16]
+  largest: 16
+  partitions: [iid, dirichlet]
+  rates: [1.0, 2.0]
+  strength_workers: [16]
+  straggler_workers: 16
+  variations: [0.1, 1.0]
+  slow_factors: [4.0]
+  released_width: 0.125
+  released_epochs: 10
+  learning_rates: [0.05, 0.15]
+  disagreement: 512
+  deep_disagreement: 512 # same as `disagreement`: at this scale, both are measured in the same runs
+  large: { data: tiny_imagenet, size: 32, model: resnet18, workers: [16], most_workers: 16, epochs: 5, milestones: [0.5, 0.75] }
+  items:
+    complete_graph: &perceptron { regimes: [perceptron] } # trains 20 times as fast as ResNet-18
+    ring_curves:
+      note: "Thinned: only 16 workers."
+      caption: >
+        (a) Training loss of the workers with and without A²CiD², at one communication per gradient. (b) Consensus
+        distance, also at two communications per gradient. Lines show the mean over seeds, bands in (b) the range.
+      needs:
+        - grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }
+        - grid: { method: acid, graph: ring, workers: 16 }
+    table_4:
+      <<: *perceptron
+      note: >
+        Thinned: n = 8 and 32 are left out, and the exponential graph of 4 workers, which has the same edges as the
+        complete graph.
+      needs:
+        - grid: { method: allreduce, workers: [4, 16, 64] }
+        - grid: { method: baseline, graph: [complete, ring], workers: [4, 16, 64] }
+        - grid: { method: acid, graph: ring, workers: [4, 16, 64] }
+        - grid: { method: [baseline, acid], graph: exponential, workers: [16, 64] }
+    larger_setting: &large
+      seeds: 1
+      note: >
+        200 classes of ImageNet at 32×32, 5 epochs. Thinned: one seed; A²CiD² only at one communication per gradient.
+      needs:
+        - grid: &cluster
+            method: allreduce
+            workers: 16
+            data.name: "${acid.large.data}"
+            data.size: 32
+            model.name: resnet18
+            optim.epochs: "${acid.large.epochs}"
+            optim.milestones: ["${acid.large.milestones}"]
+            clock.law: gamma
+            clock.variation: 0.3
+            clock.latency: 5.0e-5
+            clock.bandwidth: 1.25e+9
+        - grid: &twice { <<: *cluster, method: baseline, graph: ring, pairing: availability, rate: [1.0, 2.0] }
+        - grid: &accelerated { <<: *cluster, method: acid, graph: ring, pairing: availability, rate: 1.0 }
+    larger_setting_statistics: *large
+    figure_1: &one_size
+      seeds: 1
+      note: "Thinned: one seed, and only 16 workers."
+      needs: [{ grid: *twice }, { grid: *accelerated }]
+    figure_3:
+      <<: *perceptron
+      note: "Thinned: n = 8 and 32 are left out, and (b) has only one communication per gradient."
+      needs:
+        - grid: { method: baseline, graph: complete, workers: [4, 16, 64] }
+        - grid: { method: allreduce, workers: 64 }
+    figure_4:
+      <<: *perceptron
+      note: "Thinned: n = 8 and 32 are left out."
+      needs: [{ grid: { method: [baseline, acid], graph: ring, workers: [4, 16, 64] } }]
+    figure_5: *one_size
+    table_5:
+      <<: *large
+      note: "Thinned: one seed, 16 workers, only the ring, and A²CiD² only at one communication per gradient."
+    table_6:
+      <<: *perceptron
+      note: These are the runs of Table 4.
+      needs:
+        - grid: { method: allreduce, workers: 64 }
+        - grid: { method: [baseline, acid], graph: exponential, workers: 64 }
+    batch_norm:
+      note: "Thinned: only the ring."
+      caption: >
+        One communication per gradient unless the row says otherwise. All runs compute the same total number of
+        gradients. Every worker has its own BatchNorm statistics and is tested with them, on
+        ${acid.training.evaluation.worker_images} images. The average of all workers is tested with statistics
+        recomputed from training batches, because its activations are distributed unlike those of any worker.
+      needs:
+        - grid: { method: allreduce, workers: 16 }
+        - grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }
+        - grid: { method: acid, graph: ring, workers: 16 }
+    networks:
+      note: "Thinned: the convolutional nets are left out."
+      caption: >
+        Test accuracy and loss of the average of all ${acid.largest} workers on the ring, for a multilayer perceptron
+        and a ResNet-18 with BatchNorm.
+      needs:
+        - { grid: { method: allreduce, workers: 16 }, regimes: &two_nets [mlp, batch_norm] }
+        - { grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }, regimes: *two_nets }
+        - { grid: { method: acid, graph: ring, workers: 16, rate: 1.0 }, regimes: *two_nets }
+    equivalent_rate:
+      <<: *perceptron
+      needs:
+        - grid: &worth { method: baseline, graph: ring, workers: [4, 16, 64], rate: [1.0, 2.0, 4.0] }
+        - grid: { <<: *worth, method: acid, rate: 1.0 }
+    heterogeneous_data:
+      <<: *perceptron
+      needs:
+        - grid: &differing { method: allreduce, workers: 16, data.partition: dirichlet }
+        - grid: { <<: *differing, method: baseline, graph: [complete, exponential, ring] }
+        - grid: { <<: *differing, method: acid, graph: [exponential, ring] }
+    conditions:
+      <<: *perceptron
+      note: "Thinned: only exact dynamics."
+      needs:
+        - grid: &by_momentum { method: baseline, rate: [1.0, 2.0], graph: ring, workers: 16, data.partition: [iid, dirichlet] }
+        - grid: { <<: *by_momentum, method: acid, rate: 1.0 }
+        - grid: &plain { <<: *by_momentum, optim.momentum: 0.0, optim.lr: 0.167 }
+        - grid: { <<: *plain, method: acid, rate: 1.0 }
+    stragglers:
+      <<: *perceptron
+      needs:
+        - grid: &uneven { method: allreduce, workers: 16, clock.variation: [0.1, 1.0] }
+        - grid: &slowed { <<: *uneven, clock.variation: 0.1, clock.slow_workers: 1, clock.slow_factor: 4.0 }
+        - grid: { <<: *uneven, method: [baseline, acid], graph: ring, pairing: availability }
+        - grid: { <<: *slowed, method: [baseline, acid], graph: ring, pairing: availability }
+    learning_rate:
+      note: >
+        Thinned: only the net with BatchNorm. The largest and the smallest rate have one seed, and the smallest was only
+        run with gossip at one communication per gradient.
+      needs:
+        - grid: &rates { method: allreduce, workers: 16, optim.lr: "${acid.learning_rates}" }
+        - grid: &rates_of_baseline { <<: *rates, method: baseline, graph: ring, rate: [1.0, 2.0] }
+        - grid: &rates_of_acid { <<: *rates, method: acid, graph: ring, rate: 1.0 }
+        - grid: { <<: *rates, optim.lr: 0.45, seed: 0 }
+        - grid: { <<: *rates_of_baseline, optim.lr: 0.45, seed: 0 }
+        - grid: { <<: *rates_of_acid, optim.lr: [0.0167, 0.45], seed: 0 }
+        - grid: { <<: *rates_of_baseline, rate: 1.0, optim.lr: 0.0167, seed: 0 }
+    strength:
+      seeds: 1
+      note: "Thinned: one seed, and only the multilayer perceptron."
+      regimes: [mlp]
+      caption: >
+        A²CiD² on the ring at one communication per gradient, with constants computed for cχ₁ instead of χ₁: η =
+        1/(2√(cχ₁χ₂)), α̃ = √(cχ₁/χ₂)/2. c = 1 is the paper's choice; c = χ₂/χ₁ gives the asynchronous baseline. Left of
+        each panel: the baseline at two communications per gradient. All values are relative to the baseline at one,
+        with the same data and pairing. Workers are paired by Poisson clocks, or first come, first served, as on real
+        machines. Consensus distance and loss difference (the workers' mean training loss minus that of their average)
+        are means over the training; accuracy is that of single workers at its end.
+      needs:
+        - grid: &weaker
+            method: acid
+            graph: ring
+            rate: 1.0
+            workers: 16
+            strength: [1.0, 0.25, 0.0625]
+            data.partition: [iid, dirichlet]
+            evaluation.disagreement: "${acid.disagreement}"
+        - grid: &against
+            method: baseline
+            graph: ring
+            rate: [1.0, 2.0]
+            workers: 16
+            data.partition: [iid, dirichlet]
+            evaluation.disagreement: "${acid.disagreement}"
+        - grid: { <<: *weaker, data.partition: iid, pairing: availability }
+        - grid: { <<: *against, data.partition: iid, pairing: availability }
+    quadratic: { note: Gradient times are nearly equal (coefficient of variation 0.1). }
+    strength_theory:
+      note: Simulations have nearly equal gradient times (coefficient of variation 0.1), theory assumes exponential ones.
+    disagreement: &one_seed { seeds: 1, note: "Thinned: one seed." }
+    learning_rate_conditions:
+      note: "Thinned: four learning rates."
+      regimes: [mlp]
+      caption: >
+        Test accuracy of the average of all ${acid.largest} workers against the base learning rate. Panels: images drawn
+        from the whole set (iid), or partitioned by label with a Dirichlet(0.3) distribution. Ring and one communication
+        per gradient unless the legend says otherwise. Points show the mean over seeds, bars the standard deviation.
+        Accuracies more than 16 percentage points below the best are not shown.
+      needs:
+        - grid: &by_condition
+            method: baseline
+            graph: ring
+            rate: [1.0, 2.0]
+            workers: 16
+            data.partition: [iid, dirichlet]
+            optim.lr: [0.0056, 0.0167, 0.05, 0.15]
+        - grid: { <<: *by_condition, method: acid, rate: 1.0 }
+    length:
+      note: 488 and 1953 gradients per worker, with a warm-up over 5 % of them.
+      regimes: [perceptron]
+      needs:
+        - grid: &whole
+            method: [baseline, acid]
+            graph: ring
+            rate: 1.0
+            workers: 16
+            data.partition: dirichlet
+            clock.variation: [0.1, 1.0]
+        - grid: { <<: *whole, optim.epochs: 2.5, optim.warmup_epochs: 0.125 }
+    released_code: *one_seed
+    stability:
+      seeds: 1
+      note: "Thinned: one seed; curvatures are measured on 64 images."
+      needs:
+        - grid:
+            study: sharpness
+            method: [baseline, acid]
+            graph: ring
+            workers: "${acid.largest}"
+            rate: 1.0
+            data.partition: dirichlet
+            evaluation.sharpness: 64
+            evaluation.points: 10
+  training:
+    model: { width: 0.125 }
+    # one learning rate for all methods, as in the papers; no other rate is clearly better for all-reduce
+    optim: { lr: 0.15, batch_size: 16, epochs: 10, warmup_epochs: 0.5, clip: null }
+    # gradient times on GPUs vary little
+    clock: { law: gamma, variation: 0.1 }
+    evaluation: { points: 10, train_limit: 2000, worker_images: 2000, recalibration_batches: 50 }
+  claims: # the paper makes A2, A7, A11 and A12 for 64 workers; all but A2 and A7 are judged by the fastest net
+    A2: &many { values: { workers: 64 } }
+    A7: *many
+    # about a difference of only 0.2 percentage points: ten seeds left it undecided, `unlocked claims --power` gave 25
+    A3:
+      regimes: [perceptron]
+      seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]
+    A4: { regimes: [perceptron] }
+    A5: { regimes: [perceptron] }
+    A11: &not_resnet { <<: *many, regimes: [perceptron], note: The net is a perceptron instead of the paper's ResNet-18. }
+    A12: *not_resnet
+  regimes:
+    mlp: { model.name: mlp, model.width: 1, optim.lr: 0.05 }
+    perceptron: { model.name: mlp, model.width: 1, optim.lr: 0.0167 } # the best learning rate for the perceptron
+    conv: { model.name: conv, model.width: 1, optim.lr: 0.05 }
+    conv_clipped: { model.name: conv, model.width: 1, optim.lr: 0.05, optim.clip: 1.0 }
+    batch_norm: {} # the settings under `training`, unchanged
+forward_gradient:
+  about: CIFAR-10, ResNet-18 with an eighth of the width, 10 epochs
+  auxiliary: cnn
+  auxiliaries: [cnn, linear]
+  widths: [0.0625, 0.125, 0.1875]
+  cost_width: 0.5
+  tangents: 8
+  learning_rates: [0.0167, 0.05]
+  large: { data: tiny_imagenet, width: 0.125, auxiliaries: [cnn], guesses: [local] }
+  claims:
+    B1: &unlike
+      note: >
+        Unlike in the paper, cnn auxiliary nets have 4 hidden channels instead of 32, which weakens local guesses, and
+        random guesses have the learning rate 0.05 instead of 0.005 or 0.01.
+    B3: *unlike
+    B4: *unlike
+    B5: *unlike
+    B6: *unlike
+    B7: *unlike
+    B8: *unlike
+    B9: *unlike
+    B10: *unlike
+    B11: *unlike
+    B12: *unlike
+    B13: *unlike
+    B14:
+      note: >
+        Unlike in the paper, the nets have 8 blocks and widths that differ by a factor of 3, cnn auxiliary nets have 2
+        to 6 hidden channels, and random guesses have the learning rate 0.05.
+      experiments: []
+      needs:
+        - grid: &widths { model.width: [0.0625, 0.1875], target: global, guess: random, space: [weight, activity] }
+        - grid: { <<: *widths, guess: local, auxiliary: cnn }
+  data_sets: { imagenet32: { data.name: "${forward_gradient.large.data}", data.size: 32, optim.epochs: 5 } }
+  thinning: # cnn auxiliary nets, local and Gaussian guesses; three seeds with the global target in 8 blocks
+    - { when: { model.name: resnet18_16 }, seeds: 1 }
+    - { when: { item: [table_5, table_6, table_11, table_12, figure_2, figure_5] }, seeds: 1 }
+    - { when: { target: local, guess: random }, seeds: 1 }
+    - when: { auxiliary: [mlp, linear] }
+    - when: { guess: ntk }
+    - when: { distribution: rademacher }
+    - when: { model.name: resnet18_16, item: [table_5, table_6, table_11, table_12] }
+    - when: { data.name: imagenet32, model.name: resnet18_16 }
+    - when: { data.name: imagenet32, space: weight }
+    - when: { item: [table_8, table_10], space: activity }
+    - when: { model.width: 4 }
+  items:
+    accuracy_8_blocks:
+      note: "Thinned: only cnn auxiliary nets and the global target, and of the guesses only random and local."
+      needs:
+        - grid: { target: global, guess: [global, frozen] }
+        - grid: &learned { target: local, guess: local, auxiliary: cnn }
+        - grid: &noise { target: global, guess: random, space: [weight, activity] }
+        - grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }
+    learning_curves: &two_guesses
+      note: "Thinned: of the guesses only random and local."
+      needs: [{ grid: { target: global, guess: global } }, { grid: *learned }, { grid: *noise }, { grid: *local }]
+    alignment: &projected { <<: *two_guesses, needs: [{ grid: *local }, { grid: *noise }] }
+    norms: *projected
+    learning_rate:
+      seeds: 1
+      note: "Thinned: one seed, two rates, and of the guesses only random and local."
+      needs:
+        - grid: &rates_of_guesses { optim.lr: "${forward_gradient.learning_rates}", target: global, guess: global }
+        - grid: { <<: *rates_of_guesses, target: local, guess: local, auxiliary: cnn }
+        - grid: { <<: *rates_of_guesses, guess: random, space: [weight, activity] }
+        - grid: { <<: *rates_of_guesses, guess: local, space: [weight, activity], auxiliary: cnn }
+    accuracy_16_blocks:
+      seeds: 1
+      note: "Thinned: one seed, only cnn auxiliary nets, and of the guesses only random and local."
+      needs:
+        - grid: { model.name: resnet18_16, target: global, guess: [global, frozen] }
+        - grid: { model.name: resnet18_16, target: local, guess: local, auxiliary: cnn }
+        - grid: { model.name: resnet18_16, target: global, guess: random, space: [weight, activity] }
+        - grid: { model.name: resnet18_16, target: global, guess: local, space: [weight, activity], auxiliary: cnn }
+    accuracy_imagenet32:
+      note: >
+        200 classes of ImageNet at 32×32, 5 epochs, which are as many steps as 10 epochs of CIFAR-10. Thinned: only cnn
+        auxiliary nets and guesses in the activities, and of the guesses only random and local.
+      needs:
+        - grid: &imagenet
+            data.name: "${forward_gradient.large.data}"
+            data.size: 32
+            optim.epochs: 5
+            target: global
+            guess: global
+        - grid: { <<: *imagenet, target: local, guess: local, auxiliary: cnn }
+        - grid: { <<: *imagenet, guess: random, space: activity }
+        - grid: { <<: *imagenet, guess: local, space: activity, auxiliary: cnn }
+    hyperparameters:
+      seeds: 1
+      note: "Thinned: one seed."
+      needs:
+        - grid: { model.name: [resnet18_8, resnet18_16, resnet18_2], target: global, guess: global }
+        - grid: *imagenet
+    noise:
+      seeds: 1
+      note: "Thinned: one seed, and only the global target."
+      needs:
+        - grid: { target: global, guess: frozen }
+        - grid: { target: global, guess: random, space: [weight, activity], distribution: [gaussian, rademacher] }
+    aligned_auxiliary:
+      seeds: 1
+      note: "Thinned: one seed; the guess fixed_ntk is left out."
+      needs:
+        - grid: { model.name: resnet18_2, target: global, guess: [global, frozen] }
+        - grid: { model.name: resnet18_2, target: local, guess: local, auxiliary: [copy, cnn] }
+        - grid: { model.name: resnet18_2, target: global, guess: local, space: [weight, activity], auxiliary: [copy, cnn] }
+    estimator_error:
+      note: "Thinned: only nets of the width that all other runs have."
+      needs: [{ grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn } }]
+    width: *one_seed
+  training:
+    model: { width: 0.125, init: default, auxiliaries: default }
+    optim: { epochs: 10, schedule: proportional }
+    evaluation: { points: 10 }
+    measure: { batches: 2, batch_size: 128, tensors: false }
