@@ -538,6 +538,18 @@ batch_norm:
       regimes: *deep_only
     - grid: { <<: *deep, method: acid, graph: ring, rate: 1.0, strength: [1.0, "${scale.acid.weaker}"] }
       regimes: *deep_only
+gap_to_allreduce:
+  kind: table
+  title: the gap to all-reduce against the communication rate
+  caption: >
+    The complete graph of 16 workers. The more often they average, the less their models differ; if these differences
+    cause the gap to all-reduce, it closes as the rate grows.
+  build: unlocked.papers.acid.items.tables.gap_to_allreduce
+  panels: { final: [test_accuracy, average_train_loss] }
+  seeds: 1
+  needs:
+    - grid: { method: allreduce, workers: 16 }
+    - grid: { method: baseline, graph: complete, workers: 16, rate: [1.0, 4.0, 16.0] }
 strength:
   kind: figure
   title: strength of A²CiD²'s momentum

@@ -522,6 +522,18 @@ width:
         space: [weight, activity]
         auxiliary: "${scale.forward_gradient.auxiliary}"
     - grid: { <<: *random, model.width: "${scale.forward_gradient.widths}" }
+auxiliary_width:
+  kind: table
+  title: accuracy against the size of the auxiliary nets
+  caption: >
+    Test accuracy of ResNet-18 in 8 blocks at the end of training (in brackets: training accuracy since the previous
+    evaluation), with cnn auxiliary nets of the paper's 32 hidden channels, and with an eighth of them.
+  build: unlocked.papers.forward_gradient.items.tables.auxiliary_width
+  panels: { final: [test_accuracy, train_accuracy] }
+  needs:
+    - grid: { target: global, guess: global }
+    - grid: &sizes { model.auxiliary_width: [0.125, 1], auxiliary: cnn, target: local, guess: local }
+    - grid: { <<: *sizes, target: global, space: [weight, activity] }
 estimator_error:
   kind: figure
   title: error of gradient estimates

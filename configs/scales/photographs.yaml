@@ -1,12 +1,12 @@
 # The papers' kind of images, with nets and trainings that are small enough for two cores: all of CIFAR-10, and
 # ResNet-18 with BatchNorm and an eighth of the width. Each of 16 workers computes 1950 gradients, as many as each of
-# the papers' 64 workers.
+# the paper's 64 workers. Forward gradients keep the paper's auxiliary nets and learning rates.
 format: 3
 about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
 seeds: [0, 1, 2]
 # Two more seeds for claims that the first three left undecided; `unlocked claims --power` gave their number.
 more_seeds: [3, 4]
-undecided: [A7, B1]
+undecided: [A7]
 pilot_seeds: [100]
 acid:
   about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width, 10 epochs
@@ -99,6 +99,19 @@ acid:
         - grid: { method: allreduce, workers: 16 }
         - grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }
         - grid: { method: acid, graph: ring, workers: 16 }
+    gap_to_allreduce:
+      note: Two epochs, with a seed that no verdict uses.
+      needs:
+        - grid: &short
+            method: allreduce
+            workers: 16
+            seed: "${pilot_seeds}"
+            optim.lr: 0.1
+            optim.epochs: 2
+            optim.warmup_epochs: 0.1
+            evaluation.points: 2
+            evaluation.workers: never
+        - grid: { <<: *short, method: baseline, graph: complete, rate: [1.0, 4.0, 16.0] }
     networks:
       note: "Thinned: the convolutional nets are left out."
       caption: >
@@ -247,7 +260,7 @@ acid:
     conv_clipped: { model.name: conv, model.width: 1, optim.lr: 0.05, optim.clip: 1.0 }
     batch_norm: {} # the settings under `training`, unchanged
 forward_gradient:
-  about: CIFAR-10, ResNet-18 with an eighth of the width, 10 epochs
+  about: CIFAR-10, ResNet-18 with an eighth of the width and auxiliary nets of the paper's size, 10 epochs
   auxiliary: cnn
   auxiliaries: [cnn, linear]
   widths: [0.0625, 0.125, 0.1875]
@@ -255,65 +268,105 @@ forward_gradient:
   tangents: 8
   learning_rates: [0.0167, 0.05]
   large: { data: tiny_imagenet, width: 0.125, auxiliaries: [cnn], guesses: [local] }
+  recipes: true
+  adjustments: # an eighth of the width would leave a cnn 4 hidden channels, and cost local guesses 13 points
+    - { when: &hidden { auxiliary: [cnn, mlp] }, use: { model.auxiliary_width: 1 } }
+    - { when: { probes: cnn }, use: { model.auxiliary_width: 1 } }
+    - { when: { <<: *hidden, model.name: resnet18_16, model.width: 0.0625 }, use: { model.auxiliary_width: 0.5 } }
+    - { when: { auxiliary: mlp }, use: { model.auxiliaries: as_released } }
+    - { when: { guess: local, space: weight }, use: { measure.tensors: true } } # so that figures 5 and 9 share runs
+  regimes:
+    # Ten epochs are too few for the paper's rates of random guesses (figure `learning_rate`). Claims give them the
+    # rate of all other methods, so that they are not beaten unfairly; the paper's tables keep the paper's rates.
+    one_rate: { optim.lr: 0.05 }
+    narrow: { optim.lr: 0.05, model.auxiliary_width: null, measure.tensors: false }
   claims:
-    B1: &unlike
-      note: >
-        Unlike in the paper, cnn auxiliary nets have 4 hidden channels instead of 32, which weakens local guesses, and
-        random guesses have the learning rate 0.05 instead of 0.005 or 0.01.
-    B3: *unlike
-    B4: *unlike
-    B5: *unlike
-    B6: *unlike
-    B7: *unlike
-    B8: *unlike
-    B9: *unlike
-    B10: *unlike
-    B11: *unlike
-    B12: *unlike
-    B13: *unlike
+    B1: &one_rate
+      regimes: [one_rate]
+      note: Random guesses have the learning rate 0.05; the paper's 0.005 and 0.01 are meant for ten times the epochs.
+    B2: { regimes: [narrow], note: The net was trained with auxiliary nets of 4 hidden channels instead of 32. }
+    B3: { regimes: [narrow], note: The auxiliary nets have 4 hidden channels instead of 32. }
+    B5: *one_rate
+    B7: *one_rate
+    B9: *one_rate
+    B10: *one_rate
     B14:
+      regimes: [one_rate]
       note: >
-        Unlike in the paper, the nets have 8 blocks and widths that differ by a factor of 3, cnn auxiliary nets have 2
-        to 6 hidden channels, and random guesses have the learning rate 0.05.
+        Unlike in the paper, the nets have 8 blocks and widths that differ by a factor of 3, the auxiliary nets keep
+        their size, and random guesses have the learning rate 0.05.
       experiments: []
       needs:
         - grid: &widths { model.width: [0.0625, 0.1875], target: global, guess: random, space: [weight, activity] }
         - grid: { <<: *widths, guess: local, auxiliary: cnn }
-  data_sets: { imagenet32: { data.name: "${forward_gradient.large.data}", data.size: 32, optim.epochs: 5 } }
-  thinning: # cnn auxiliary nets, local and Gaussian guesses; three seeds with the global target in 8 blocks
+  data_sets:
+    imagenet32: { data.name: "${forward_gradient.large.data}", data.size: 32, optim.epochs: 5 }
+    cifar100: { data.name: cifar100 }
+    fashion_mnist: { data.name: fashion_mnist }
+  thinning:
+    # three seeds for backpropagation and the local guess of a cnn in the weights, in 8 blocks; one for all else
     - { when: { model.name: resnet18_16 }, seeds: 1 }
-    - { when: { item: [table_5, table_6, table_11, table_12, figure_2, figure_5] }, seeds: 1 }
-    - { when: { target: local, guess: random }, seeds: 1 }
-    - when: { auxiliary: [mlp, linear] }
-    - when: { guess: ntk }
+    - { when: { data.name: [cifar100, fashion_mnist] }, seeds: 1 }
+    - { when: { data.name: imagenet32, guess: local }, seeds: 1 }
+    - { when: { target: [local, intermediate] }, seeds: 1 }
+    - { when: { guess: [random, ntk, fixed_ntk] }, seeds: 1 }
+    - { when: { auxiliary: [mlp, linear, predsim] }, seeds: 1 }
+    - { when: { space: activity }, seeds: 1 }
+    - { when: { item: figure_2, guess: global }, seeds: 1 }
+    # Gaussian guesses, which the paper finds as good as Rademacher ones
     - when: { distribution: rademacher }
-    - when: { model.name: resnet18_16, item: [table_5, table_6, table_11, table_12] }
+    - when: { model.name: resnet18_16, item: [table_5, table_6, table_7, table_9, table_11, table_12] }
+    - when: { model.name: resnet18_16, item: table_4, guess: random }
+    - when: { item: table_5, guess: [ntk, random], auxiliary: [mlp, linear] }
+    - when: { item: table_12, guess: [ntk, random], target: local }
+    # on other data and at another width, the main methods with a cnn
+    - when: { data.name: &others [imagenet32, cifar100, fashion_mnist], auxiliary: [mlp, linear] }
+    - when: { data.name: *others, guess: ntk }
+    - when: { data.name: *others, target: local, guess: random }
     - when: { data.name: imagenet32, model.name: resnet18_16 }
-    - when: { data.name: imagenet32, space: weight }
+    - when: { item: [table_8, table_10], auxiliary: [mlp, linear] }
     - when: { item: [table_8, table_10], space: activity }
-    - when: { model.width: 4 }
-  items:
+    - when: { item: [table_8, table_10], guess: ntk }
+    - when: { model.width: [2, 4] }
+  items: # ours have narrow auxiliary nets, except in `auxiliary_width`
+    auxiliary_width:
+      regimes: [one_rate]
+      note: With 32 hidden channels, only the guess in the weights has more than one seed.
+      needs:
+        - grid: { target: global, guess: global }
+        - { grid: &learned { target: local, guess: local, auxiliary: cnn }, regimes: [narrow] }
+        - { grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }, regimes: [narrow] }
+        - grid: { <<: *learned, seed: 0 }
+        - grid: { <<: *local, space: weight }
+        - grid: { <<: *local, space: activity, seed: 0 }
     accuracy_8_blocks:
-      note: "Thinned: only cnn auxiliary nets and the global target, and of the guesses only random and local."
+      <<: &narrow { regimes: [narrow] }
+      note: >
+        The cnn auxiliary nets have 4 hidden channels instead of the paper's 32. Thinned: only the global target, and of
+        the guesses only random and local.
       needs:
         - grid: { target: global, guess: [global, frozen] }
-        - grid: &learned { target: local, guess: local, auxiliary: cnn }
+        - grid: *learned
         - grid: &noise { target: global, guess: random, space: [weight, activity] }
-        - grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }
+        - grid: *local
     learning_curves: &two_guesses
-      note: "Thinned: of the guesses only random and local."
+      <<: *narrow
+      note: "Auxiliary nets with 4 hidden channels. Thinned: of the guesses only random and local."
       needs: [{ grid: { target: global, guess: global } }, { grid: *learned }, { grid: *noise }, { grid: *local }]
     alignment: &projected { <<: *two_guesses, needs: [{ grid: *local }, { grid: *noise }] }
     norms: *projected
     learning_rate:
+      <<: *narrow
       seeds: 1
-      note: "Thinned: one seed, two rates, and of the guesses only random and local."
+      note: "Auxiliary nets with 4 hidden channels. Thinned: one seed, and of the guesses only random and local."
       needs:
         - grid: &rates_of_guesses { optim.lr: "${forward_gradient.learning_rates}", target: global, guess: global }
         - grid: { <<: *rates_of_guesses, target: local, guess: local, auxiliary: cnn }
         - grid: { <<: *rates_of_guesses, guess: random, space: [weight, activity] }
+        - grid: { <<: *rates_of_guesses, guess: random, space: weight, optim.lr: 0.005 } # the paper's
         - grid: { <<: *rates_of_guesses, guess: local, space: [weight, activity], auxiliary: cnn }
     accuracy_16_blocks:
+      <<: *narrow
       seeds: 1
       note: "Thinned: one seed, only cnn auxiliary nets, and of the guesses only random and local."
       needs:
@@ -322,9 +375,10 @@ forward_gradient:
         - grid: { model.name: resnet18_16, target: global, guess: random, space: [weight, activity] }
         - grid: { model.name: resnet18_16, target: global, guess: local, space: [weight, activity], auxiliary: cnn }
     accuracy_imagenet32:
+      <<: *narrow
       note: >
-        200 classes of ImageNet at 32×32, 5 epochs, which are as many steps as 10 epochs of CIFAR-10. Thinned: only cnn
-        auxiliary nets and guesses in the activities, and of the guesses only random and local.
+        200 classes of ImageNet at 32×32, 5 epochs, which are as many steps as 10 epochs of CIFAR-10. The cnn auxiliary nets
+        have 4 hidden channels. Thinned: only guesses in the activities, and of the guesses only random and local.
       needs:
         - grid: &imagenet
             data.name: "${forward_gradient.large.data}"
@@ -342,12 +396,14 @@ forward_gradient:
         - grid: { model.name: [resnet18_8, resnet18_16, resnet18_2], target: global, guess: global }
         - grid: *imagenet
     noise:
+      regimes: [one_rate]
       seeds: 1
       note: "Thinned: one seed, and only the global target."
       needs:
         - grid: { target: global, guess: frozen }
         - grid: { target: global, guess: random, space: [weight, activity], distribution: [gaussian, rademacher] }
     aligned_auxiliary:
+      <<: *narrow
       seeds: 1
       note: "Thinned: one seed; the guess fixed_ntk is left out."
       needs:
@@ -355,9 +411,11 @@ forward_gradient:
         - grid: { model.name: resnet18_2, target: local, guess: local, auxiliary: [copy, cnn] }
         - grid: { model.name: resnet18_2, target: global, guess: local, space: [weight, activity], auxiliary: [copy, cnn] }
     estimator_error:
-      note: "Thinned: only nets of the width that all other runs have."
+      <<: *narrow
+      note: "Auxiliary nets with 4 hidden channels. Thinned: only nets of the width that all other runs have."
       needs: [{ grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn } }]
-    width: *one_seed
+    alignment_same_weights: { <<: *narrow, note: Auxiliary nets with 4 hidden channels. }
+    width: { <<: [*narrow, *one_seed] }
   training:
     model: { width: 0.125, init: default, auxiliaries: default }
     optim: { epochs: 10, schedule: proportional }

@@ -219,6 +219,12 @@ forward_gradient:
     test_statistics: recalibrate
     measure: { batches: 1, batch_size: 64, tensors: false }
   items:
+    auxiliary_width: # the runs of figure 2, and those of the other tables
+      seeds: 1
+      needs:
+        - grid: { target: global, guess: global }
+        - grid: &sizes { model.auxiliary_width: [null, 1], auxiliary: cnn, target: local, guess: local }
+        - grid: { <<: *sizes, target: global, space: [weight, activity] }
     accuracy_8_blocks:
       note: >
         Thinned: no mlp auxiliary nets, and cnn ones only for the local guess and local learning; for the local target,

@@ -252,6 +252,12 @@ forward_gradient:
       random_weight: { guess: random, space: weight }
     rates: [0.005, 0.015, 0.05, 0.15, 0.5]
   items:
+    auxiliary_width: # the runs of figure 2, and those of the other tables
+      seeds: 1
+      needs:
+        - grid: { target: global, guess: global }
+        - grid: &sizes { model.auxiliary_width: [null, 1], auxiliary: cnn, target: local, guess: local }
+        - grid: { <<: *sizes, target: global, space: [weight, activity] }
     accuracy_8_blocks:
       note: >
         Thinned: no mlp auxiliary nets, and linear ones only for the local guess and local learning; for the local

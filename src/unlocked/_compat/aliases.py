@@ -208,6 +208,7 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "planning.config": {
         "Bases": "RunFactory",
+        "Recipe": "papers.run.Recipe",
         "container": "to_plain",
         "fitted": "build_run_dropping_unused",
         "kind_in": "pop_kind",

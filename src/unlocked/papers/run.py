@@ -386,6 +386,14 @@ class Thinning(Settings):
 
 
 @dataclass(frozen=True)
+class Recipe(Settings):
+    """Settings that a paper or a scale gives to some of its runs."""
+
+    when: dict[str, Any] = setting(None, "the runs, by their settings; a list has alternatives", empty=dict)
+    use: dict[str, Any] = setting(None, "the settings that they get", empty=dict)
+
+
+@dataclass(frozen=True)
 class PaperScale(Settings):
     """A scale's settings for one paper.
 
@@ -402,6 +410,9 @@ class PaperScale(Settings):
     pilot: PilotSettings = setting(PilotSettings(), "how learning rates are chosen")
     recipes: bool = setting(
         False, "whether each method and data set gets the paper's own settings, from `configs/<paper>/recipes.yaml`"
+    )
+    adjustments: tuple[Recipe, ...] = setting(
+        (), "run settings that only some runs get, after `training`, as a list of `{when: settings, use: settings}`"
     )
     thinning: tuple[Thinning, ...] = setting(
         (), "which of the paper's experiments get fewer seeds or none, as a list of `{when: settings, seeds: number}`"

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from fractions import Fraction
 
-from unlocked._utils.units import plural
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning.config import Scale
+from unlocked.planning.config import Scale, load_scale
 from unlocked.vision import networks
 from unlocked.vision.data import DATASETS
 
@@ -38,11 +37,10 @@ def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale)
     runs = [run for run in runs if run.data_set is not None]
     if not runs:
         return f"The paper's setting: {theirs}."
-    own = scale.papers[paper]
-    if own.recipes and not own.training and _data_names(runs) <= {*PAPERS[paper].data}:
+    if _trains_as_the_paper(scale, paper) and _data_names(runs) <= {*PAPERS[paper].data}:
         return f"In the paper's setting: {theirs}."
     nets = [net for run in runs if (net := run.network)]
-    titles = dict.fromkeys(networks.NETWORKS[net.name].title.partition(",")[0].partition(" without")[0] for net in nets)
+    titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
     widths = [str(Fraction(width).limit_denominator(999)) for width in sorted({net.width for net in nets})]
     width = f" at width {_join(widths)}" * (widths != ["1"])
     epochs = sorted({epochs for run in runs if (epochs := run.get("optim.epochs"))})
@@ -52,8 +50,17 @@ def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale)
 
 
 def note_left_out(count: int) -> str:
-    """Return a sentence on the experiments of a figure that a scale does not run; empty if it runs all."""
-    return f"Thinned: this scale leaves out {plural(count, 'experiment')}." if count else ""
+    """Return a sentence on the experiments of a figure that have no runs; empty if all have."""
+    return f"Not run at this scale: {count} of the paper's experiments." if count else ""
+
+
+def _trains_as_the_paper(scale: Scale, paper: str) -> bool:
+    """Return whether a scale's trainings have the settings of the scale `paper`."""
+    own = scale.papers[paper]
+    if not own.recipes or own.training or own.adjustments:
+        return False
+    theirs = load_scale("paper").papers[paper]
+    return all(own.get(name) == theirs.get(name) for name in ("large", "data_sets"))
 
 
 def _data_names(runs: Iterable[Run]) -> set[str]:

@@ -1,9 +1,9 @@
 """Turns YAML files and command-line overrides into typed settings: frozen `Run` and `Scale` objects.
 
-A run's settings come from five places, each of which overrides those before it: the defaults of its kind,
+A run's settings come from six places, each of which overrides those before it: the defaults of its kind,
 `configs/<paper>/training.yaml` (the paper's settings), `configs/<paper>/recipes.yaml` (those of single methods and data
-sets, if the scale asks for them), the `training` part of the scale, and one point of an item's grid. If the point has
-no learning rate, the run uses the one that the scale's learning-rate sweep chose for its method, if there is one.
+sets, if the scale asks for them), the scale's `training`, its `adjustments`, and one point of an item's grid. If the
+point has no learning rate, the run uses the one that the scale's learning-rate sweep chose for its method, if any.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from unlocked._utils.console import say
 from unlocked.errors import IdleSetting, SettingError, choose, one_line
 from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
-from unlocked.papers.run import Paper, PaperScale, Run
+from unlocked.papers.run import Paper, PaperScale, Recipe, Run
 from unlocked.planning import lr_sweep, migrations
 from unlocked.planning.lr_sweep import Cell
 from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting
@@ -235,14 +235,6 @@ def pilot_file(scale: str) -> Path:
     return CONFIGS / "pilot" / f"{scale}.yaml"
 
 
-@dataclass(frozen=True)
-class Recipe(Settings):
-    """Settings that a paper gives to some of its runs."""
-
-    when: dict[str, Any] = setting(None, "the runs, by their settings; a list has alternatives", empty=dict)
-    use: dict[str, Any] = setting(None, "the settings that they get", empty=dict)
-
-
 def read_recipes(paper: str) -> list[Recipe]:
     """Return the recipes in `configs/<paper>/recipes.yaml`. Where several fit a run, the later one counts."""
     known = frozenset().union(*map(dotted, PAPERS[paper].kinds))
@@ -280,6 +272,9 @@ class RunFactory:
         self._of_kind: dict[type[Run], dict[str, Any]] = {}
         self._of_scale = flatten(scale.papers[paper.key].training)
         self._recipes = read_recipes(paper.key) if scale.papers[paper.key].recipes else ()
+        self._adjustments = [Recipe(flatten(one.when), flatten(one.use)) for one in scale.papers[paper.key].adjustments]
+        for key in (key for one in self._adjustments for key in one.when | one.use):
+            choose("adjustments", key, known)
 
     def run(self, point: Mapping[str, Any]) -> Run:
         """Return the run of one grid point, e.g. `{"workers": 16, "data.partition": "dirichlet"}`.
@@ -299,10 +294,14 @@ class RunFactory:
         return run if "optim.lr" in point else lr_sweep.with_chosen_rate(run, self.scale.cells[self.paper.key])
 
     def _recipe(self, kind: type[Run], settings: Mapping[str, Any]) -> dict[str, Any]:
-        """Return what the paper's recipes set for a run with these settings, except what the scale sets itself."""
-        fitting = (recipe for recipe in self._recipes if matches(settings, recipe.when))
-        changes = {key: value for recipe in fitting for key, value in recipe.use.items()}
-        return {key: value for key, value in changes.items() if key in dotted(kind) and key not in self._of_scale}
+        """Return what the paper's recipes, where the scale is silent, and the scale's adjustments set for a run."""
+
+        def collect(recipes: Iterable[Recipe]) -> dict[str, Any]:
+            fitting = (recipe for recipe in recipes if matches(settings, recipe.when))
+            return {key: value for recipe in fitting for key, value in recipe.use.items() if key in dotted(kind)}
+
+        of_paper = {key: value for key, value in collect(self._recipes).items() if key not in self._of_scale}
+        return of_paper | collect(self._adjustments)
 
 
 def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:

@@ -2,7 +2,7 @@
 
 Runs are read from `runs.zip`, which contains their histories. If runs are missing there, a figure is drawn from its CSV
 file, and a table keeps its cells. Style, titles and captions are then those of the current version, but all numbers are
-the shipped ones.
+the shipped ones. A paper's own table or figure shows those of its experiments that were run.
 """
 
 from __future__ import annotations
@@ -40,6 +40,10 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     elif item.cells and not item.config.needs:  # final accuracies are in the table of runs; other cells say "not run"
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
         made = builds.draw_item(item, context)
+    elif item.config.experiments and not item.config.needs and records and _has_all_finished(item, records, sources):
+        item = _limit_to(item, records, plan)
+        context = builds.context(item, sources.plan, to_frames(records))
+        made = builds.draw_item(item, context)
     elif (path := sources.found(stem.with_suffix(".csv"))).is_file():
         refuse_others(item, sources)
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
@@ -50,6 +54,17 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     else:
         raise DataError(f"{path}: {item.name} was not shipped; without reuse=shipped its runs are trained")
     return output.save(made, figures / stem, context)
+
+
+def _has_all_finished(item: Item, records: list[Record], sources: Sources) -> bool:
+    """Return whether the records are those of all of an item's runs that were ever finished."""
+    return len(records) == len(sources.runs.runs.index.intersection(item.runs))
+
+
+def _limit_to(item: Item, records: list[Record], plan: Plan) -> Item:
+    """Return an item with only the runs of these records. Its caption counts the experiments that are missing."""
+    missing = {plan.runs[name].group for name in item.runs} - {one.run.group for one in records}
+    return replace(item, runs=tuple(one.run_id for one in records), left_out=item.left_out + len(missing))
 
 
 def refuse_others(item: Item, sources: Sources) -> None:

@@ -49,6 +49,7 @@ class Network(NamedTuple):
     law: Law
     blocks: int = 1
     largest_block: float = 1.0  # share of the parameters that are in the largest block
+    family: str = ""  # title of the network of which it is a variant
 
 
 RESNET18 = Law(kernels=11.17e6, macs=542e3, maps=1200, last=512)
@@ -60,9 +61,9 @@ NETWORKS = {
     "conv": Network("small convolutional net", 16, Law(kernels=23.4e3, macs=2450, maps=56, last=64)),
     "resnet18": Network("ResNet-18", 64, RESNET18),
     "resnet50": Network("ResNet-50", 64, RESNET50),
-    "resnet18_8": Network("ResNet-18, 8 blocks", 64, RESNET18, 8, 0.42),
-    "resnet18_16": Network("ResNet-18 without skips, 16 blocks", 64, RESNET18_PLAIN, 16, 0.21),
-    "resnet18_2": Network("ResNet-18, 2 blocks", 64, RESNET18, 2, 0.94),
+    "resnet18_8": Network("ResNet-18, 8 blocks", 64, RESNET18, 8, 0.42, "ResNet-18"),
+    "resnet18_16": Network("ResNet-18 without skips, 16 blocks", 64, RESNET18_PLAIN, 16, 0.21, "ResNet-18"),
+    "resnet18_2": Network("ResNet-18, 2 blocks", 64, RESNET18, 2, 0.94, "ResNet-18"),
 }
 # Networks trained block by block, built by `blocks`. The names are not derived from NETWORKS, so that adding another
 # model does not change code that runs of these networks depend on; otherwise they would be trained again.

@@ -36,7 +36,14 @@ from unlocked.workflow.scheduling import Call
 
 STARTED = time.time()
 FULL_BYTES = 2**20  # free space below which a disk counts as full
-OF_TRAININGS = ("items", "claims", "training", "regimes", "pilot")  # parts of a scale that `settings_digest` leaves out
+OF_TRAININGS = (
+    "items",
+    "claims",
+    "training",
+    "adjustments",
+    "regimes",
+    "pilot",
+)  # parts of a scale that `settings_digest` leaves out
 SHORT = 0.1  # runs shorter than this fraction of `job_minutes` can share a job
 NO_BRACES = r"[^{}]+"  # for folder names, because Snakemake reads braces as wildcards
 TRUTH = {"true": True, "false": False}  # Snakemake passes these words of a command line on as text

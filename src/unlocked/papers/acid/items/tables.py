@@ -191,6 +191,15 @@ def batch_norm(context: Context) -> Table:
     return tabulate(shown, "{row}", cells, corner="test accuracy (%)", notes=notes)
 
 
+def gap_to_allreduce(context: Context) -> Table:
+    rates = {f"asynchronous baseline, {rate:g} com/∇": {"rate": rate} for rate in sorted(context.frames.values("rate"))}
+    frames = context.frames.labelled(rates | {"AR-SGD": {"method": "allreduce"}})
+    shown = frames.summary(["row"], accuracy="test_accuracy", loss="average_train_loss")
+    cells = {"test accuracy (%)": mean_deviation("accuracy"), "training loss": mean_deviation("loss", ".3f", 1.0)}
+    notes = (f"{OVER_SEEDS}. com/∇: communications per gradient.", context.learning_rates(frames, "row"))
+    return tabulate(shown, "{row}", cells, corner="average of all workers", notes=notes)
+
+
 def networks_on_the_ring(context: Context) -> Table:
     rows = {label: case for label, case in RATE_ROWS.items() if case["method"] != "acid" or case["rate"] == 1}
     frames = context.frames.labelled(rows)

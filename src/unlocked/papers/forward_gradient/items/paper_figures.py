@@ -40,6 +40,18 @@ def _look(target: str, guess: str, space: Any) -> dict[str, Any]:
     }
 
 
+def _draw_losses(numbers: pd.DataFrame, along: str, label: str, **marks: Any) -> tuple[Canvas, Any]:
+    """Draw the training and the test loss of every method side by side, against the column `along`."""
+    figure, axes = style.new(1, 2, height=2.3, sharey=True)
+    panels = [(ax, loss, along) for ax, loss in zip(axes, LOSSES, strict=True)]
+    style.draw_curves(numbers, panels, METHOD, lambda *method: _look(*method) | marks)
+    axes[0].set_ylabel(label)
+    axes[0].set_ylim(bottom=0)
+    style.panel(axes, list(LOSSES.values()))
+    style.shared_legend(figure, 4)
+    return figure, axes
+
+
 def _final_local_losses(context: Context) -> pd.DataFrame:
     """Return the final losses of the auxiliary net on every block but the last: of the probe, if the run has any."""
     frames = by_method(context.frames)
@@ -58,15 +70,9 @@ def _final_local_losses(context: Context) -> pd.DataFrame:
 @drawn_from(_final_local_losses)
 def losses_by_block(numbers: pd.DataFrame, _: Context) -> Canvas:
     """Figures 2 and 7."""
-    figure, axes = style.new(1, 2, height=2.3, sharey=True)
-    panels = [(ax, loss, "block") for ax, loss in zip(axes, LOSSES, strict=True)]
-    style.draw_curves(numbers, panels, METHOD, lambda *method: _look(*method) | {"marker": "o", "markersize": 2.4})
+    figure, axes = _draw_losses(numbers, "block", "loss of the auxiliary net (nats)", marker="o", markersize=2.4)
     for ax in axes:
         ax.set(xlabel="block", xticks=sorted(numbers["block"].dropna().unique()))
-    axes[0].set_ylabel("loss of the auxiliary net (nats)")
-    axes[0].set_ylim(bottom=0)
-    style.panel(axes, list(LOSSES.values()))
-    style.shared_legend(figure, 4)
     return figure
 
 
@@ -77,15 +83,10 @@ def _losses(context: Context) -> pd.DataFrame:
 @drawn_from(_losses)
 def losses_over_epochs(numbers: pd.DataFrame, _: Context) -> Canvas:
     """Figures 3 and 6."""
-    figure, axes = style.new(1, 2, height=2.3, sharey=True)
-    style.draw_curves(numbers, [(ax, loss, "epoch") for ax, loss in zip(axes, LOSSES, strict=True)], METHOD, _look)
+    figure, axes = _draw_losses(numbers, "epoch", "cross-entropy (nats)")
     for ax in axes:
         ax.set_xlabel("epochs")
         ax.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 5, 10]))
-    axes[0].set_ylabel("cross-entropy (nats)")
-    axes[0].set_ylim(bottom=0)
-    style.panel(axes, list(LOSSES.values()))
-    style.shared_legend(figure, 4)
     return figure
 
 

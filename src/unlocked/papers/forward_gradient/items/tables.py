@@ -13,6 +13,7 @@ from unlocked.forward_gradient.method import Method
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Row, Table, mean_deviation, tabulate
+from unlocked.vision.auxiliary import HIDDEN
 from unlocked.vision.data import DATASETS
 from unlocked.vision.networks import AUXILIARIES, NETWORKS
 
@@ -83,6 +84,18 @@ def accuracy(context: Context) -> Table:
     headless = "Backpropagation and random guesses at the global target use no auxiliary net."
     notes = notes_of(context, frames, headless)
     cells = {"{auxiliary} auxiliary": ACCURACY}
+    return tabulate(shown, "{method}", cells, corner=CORNER, notes=notes, numbers=numbers)
+
+
+def auxiliary_width(context: Context) -> Table:
+    frames = by_method(context.frames)
+    width = frames.column("model.auxiliary_width").astype(float).fillna(frames.runs["model.width"])
+    channels = (HIDDEN["cnn"] * width).round().where(frames.column("auxiliary").notna())
+    frames = frames.assign(channels=channels.map(lambda count: "none" if pd.isna(count) else f"{count:.0f}"))
+    numbers = frames.summary(["method", "target", "guess", "space", "averaged", "channels"], *ACCURACIES)
+    shown = under_every(numbers, "channels", [f"{count:.0f}" for count in sorted(channels.dropna().unique())])
+    notes = notes_of(context, frames, "Backpropagation uses no auxiliary net.")
+    cells = {"{channels} hidden channels": ACCURACY}
     return tabulate(shown, "{method}", cells, corner=CORNER, notes=notes, numbers=numbers)
 
 
