@@ -24,7 +24,7 @@ from unlocked.items.table import NONE, OURS, PUBLISHED, Table
 from unlocked.papers import PAPERS
 from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.report import docs, gallery, html_images, runs_table
+from unlocked.report import docs, gallery, html_images
 from unlocked.report.docs_blocks import count_parts
 from unlocked.report.sources import SHIPPED, Sources, origin_of, show
 from unlocked.settings import flatten
@@ -321,7 +321,7 @@ def render(sources: Sources) -> str:
     options: dict[str, Any] = {"autoescape": True, "trim_blocks": True, "lstrip_blocks": True}
     environment = Environment(loader=FileSystemLoader(TEMPLATES), undefined=StrictUndefined, **options)
     filters = (count_parts, data_uri, human_bytes, format_effect, html_images.preview, html_images.tiles, plural)
-    groups = {name: f"{run.slug()}-{runs_table.group(run)[:4]}" for name, run in sources.plan.runs.items()}
+    groups = {name: run.group for name, run in sources.plan.runs.items()}
     environment.filters |= {f.__name__: f for f in filters} | {"group": lambda name: groups.get(name, name)}
     environment.filters |= {"published": _format_published, "headers": _shorten_headers}
     return environment.get_template("page.html.j2").render(
