@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 import pandas as pd
 from matplotlib.axes import Axes
@@ -84,7 +85,7 @@ def _draw_points(ax: Axes, points: pd.DataFrame) -> None:
     if (points["seeds"] < FEWEST).any():
         handles["hollow: fewer than three seeds"] = _make_handle("0.4", "o", face="white")
     for reference in points[points["color"] == style.BLACK].head(1).itertuples():  # all-reduce, or backpropagation
-        line = {"color": "0.55", "linewidth": 0.7, "linestyle": "--", "zorder": 0}
+        line: dict[str, Any] = {"color": "0.55", "linewidth": 0.7, "linestyle": "--", "zorder": 0}
         handles["gaps as published"] = ax.axline((reference.published, reference.ours), slope=1, **line)
     _add_legend(ax, list(handles.values()), list(handles))
 

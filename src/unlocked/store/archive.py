@@ -39,7 +39,7 @@ def portable_settings(run: Run) -> dict[str, Any]:
     return settings | {"runtime": settings["runtime"] | {name: getattr(Runtime, name) for name in PERSONAL}}
 
 
-def portable_summary(summary: Mapping[str, Any]) -> dict[str, Any]:
+def portable_summary(summary: dict[str, Any]) -> dict[str, Any]:
     """Return a record's summary without its seal, and with the data set's title in place of the folder it came from."""
     plain = unseal_summary(summary)
     data = plain["provenance"]["data"]
