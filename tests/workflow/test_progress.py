@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from test_calls import workflow
+from test_scheduling import workflow
 
 from unlocked._utils.units import human_time
 from unlocked.planning.plan import Plan

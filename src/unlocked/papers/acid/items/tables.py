@@ -192,8 +192,8 @@ def batch_norm(context: Context) -> Table:
 
 
 def gap_to_allreduce(context: Context) -> Table:
-    rates = {f"asynchronous baseline, {rate:g} com/∇": {"rate": rate} for rate in sorted(context.frames.values("rate"))}
-    frames = context.frames.labelled(rates | {"AR-SGD": {"method": "allreduce"}})
+    rates = {f"{NAMES['baseline']}, {rate:g} com/∇": {"rate": rate} for rate in sorted(context.frames.values("rate"))}
+    frames = context.frames.labelled(rates | {NAMES["allreduce"]: {"method": "allreduce"}})
     shown = frames.summary(["row"], accuracy="test_accuracy", loss="average_train_loss")
     cells = {"test accuracy (%)": mean_deviation("accuracy"), "training loss": mean_deviation("loss", ".3f", 1.0)}
     notes = (f"{OVER_SEEDS}. com/∇: communications per gradient.", context.learning_rates(frames, "row"))
