@@ -74,6 +74,10 @@ def test_a_patch_of_an_old_name_reaches_todays_code(tmp_path):
     with mock.patch("unlocked.artifact.folders.current", return_value=True):
         assert integrity.is_valid(tmp_path, run)
     assert not integrity.is_valid(tmp_path, run)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("unlocked.artifact.folders.current", lambda *_, **__: True)
+        assert integrity.is_valid(tmp_path, run)
+    assert not integrity.is_valid(tmp_path, run)
 
 
 def test_an_old_path_runs_as_a_program():

@@ -188,8 +188,8 @@ def test_a_record_outlives_a_declaration(monkeypatch):
     today = Acid(seed=7)
     assert today.code != made["code"]
     assert history.gives_same_results(made, today)
-    assert not history.gives_same_results(made | {"pieces": run.pieces | {run.trainer: "1" * 16}}, today)
-    assert not history.gives_same_results(made | {"pieces": {run.trainer: "0" * 16}}, today)
+    for pieces in (run.pieces | {run.trainer: "1" * 16}, {run.trainer: "0" * 16}):
+        assert not history.gives_same_results({"code": fingerprint.combined(pieces), "pieces": pieces}, today)
 
 
 @pytest.mark.parametrize(("scale", "others"), [("reduced", 624), ("photographs", 0)])

@@ -92,7 +92,7 @@ def test_what_a_machine_has_is_not_refused(tiny_run: Any, monkeypatch: pytest.Mo
         for run in Plan(scale).runs.values():
             runner.check_machine(run)
     run = tiny_run({"engine": "processes", "workers": 100})
-    monkeypatch.setattr(runner.launcher, "place", lambda: object())
+    monkeypatch.setattr(runner.launcher, "set_rank_variables", lambda: object())
     runner.check_machine(run)
 
 

@@ -234,7 +234,7 @@ def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monke
         flushed.append(path.name)
 
     with monkeypatch.context() as patch:
-        patch.setattr(loop.integrity, "flush", flush)
+        patch.setattr(checkpoint.integrity, "flush", flush)
         checkpoint.save_checkpoint({"step": 2}, tmp_path)
     assert flushed == ["checkpoint.new", tmp_path.name]
     (newer,) = tmp_path.iterdir()
@@ -264,7 +264,7 @@ def test_a_checkpoint_of_other_images_is_not_continued(
     with pytest.raises(Interrupted):
         walk(Walk(), StopAfter(4), "stopped")
     told = checkpoint.Checkpoint
-    monkeypatch.setattr(checkpoint, "Checkpoint", lambda training, recorder, _: told(training, recorder, "others"))
+    monkeypatch.setattr(loop, "Checkpoint", lambda training, recorder, _: told(training, recorder, "others"))
     assert walk(Walk(), place="stopped").summary["provenance"]["resumed"] == 0
 
 
@@ -276,7 +276,7 @@ def test_checkpoints_come_in_time(
     ticks = iter(range(10_000))  # each reading of the clock is two minutes later
     saved = []
     save = torch.save
-    monkeypatch.setattr(loop, "time", SimpleNamespace(monotonic=lambda: 120.0 * next(ticks)))
+    monkeypatch.setattr(checkpoint, "time", SimpleNamespace(monotonic=lambda: 120.0 * next(ticks)))
     monkeypatch.setattr(torch, "save", lambda state, path: saved.append(save(state, path)))
     walk(Walk(spans=12, steps=steps), checkpoint_minutes=minutes)
     assert len(saved) == checkpoints

@@ -129,7 +129,7 @@ def test_a_run_in_one_process_is_refused_under_torchrun(
     tiny_run: MakeRun, results: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without the error, every process that torchrun starts would train the run."""
-    monkeypatch.setattr(runner.launcher, "place", lambda: SimpleNamespace(rank=0, size=2))
+    monkeypatch.setattr(runner.launcher, "set_rank_variables", lambda: SimpleNamespace(rank=0, size=2))
     with pytest.raises(SettingError, match="computes in one process"):
         runner.train([tiny_run()], results)
     assert not results.exists()

@@ -65,7 +65,7 @@ def test_the_commit_is_that_of_the_code(tmp_path: Path, monkeypatch: pytest.Monk
         subprocess.run(line, cwd=folder, check=True)
         return subprocess.run(["git", "rev-parse", "HEAD"], cwd=folder, capture_output=True, text=True).stdout
 
-    code = tmp_path / "archive" / "src" / "unlocked" / "source.py"
+    code = tmp_path / "archive" / "src" / "unlocked" / "fingerprint" / "source_index.py"
     code.parent.mkdir(parents=True)
     monkeypatch.setattr(source_index, "__file__", str(code))
     commit(tmp_path)

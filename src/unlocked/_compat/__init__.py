@@ -18,6 +18,7 @@ from unlocked._compat.aliases import MEMBERS, MODULES, NAMES
 
 PREFIX = "unlocked."
 _DISSOLVED = "artifact"  # a package of which only the aliases of its modules are left
+_REPLACED: dict[tuple[str, str], list[object]] = {}  # by module and old name: what assignments to it have replaced
 
 
 def resolve_path(dotted: str) -> str:
@@ -43,10 +44,17 @@ class _ModuleWithOldNames(ModuleType):
         return ModuleType.__getattribute__(*self._locate(name))
 
     def __setattr__(self, name: str, value: object) -> None:
-        ModuleType.__setattr__(*self._locate(name), value)
+        module, today = self._locate(name)
+        if (module, today) != (self, name):
+            _REPLACED.setdefault((self.__name__, name), []).append(getattr(module, today))
+        ModuleType.__setattr__(module, today, value)
 
     def __delattr__(self, name: str) -> None:
-        ModuleType.__delattr__(*self._locate(name))
+        """Undo the last assignment to an old name: tools for patching delete what is not in a module's dictionary."""
+        if earlier := _REPLACED.get((self.__name__, name)):
+            ModuleType.__setattr__(*self._locate(name), earlier.pop())
+        else:
+            ModuleType.__delattr__(self, name)
 
 
 class _OldNamesLoader(SourceFileLoader):

@@ -35,7 +35,7 @@ def gives_same_results(provenance: Mapping[str, Any], run: Run) -> bool:
     if recorded == run.code:
         return True
     if pieces := provenance.get("pieces"):
-        return fingerprint.to_earliest(pieces) == run.pieces
+        return fingerprint.combined(pieces) == recorded and fingerprint.to_earliest(pieces) == run.pieces
     known = table()
     recorded = known["release_0_1_0"].get(recorded, recorded)
     return recorded in known["codes"] and run.pieces.items() <= parts_then(known["codes"].index(recorded))
