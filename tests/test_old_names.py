@@ -35,7 +35,10 @@ def find_loss(line):
     taken = [one for one in inspect.signature(value).parameters if one not in ("self", "cls")]
     positional, _, keywords = arguments.partition("*")
     positional, keywords = (text.replace(",", " ").split() for text in (positional, keywords))
-    return "" if taken[: len(positional)] == positional and {*keywords} <= {*taken} else f"{line} takes {taken}"
+    in_order = len(taken) >= len(positional) and all(
+        old == new or old[0] == "_" for old, new in zip(positional, taken, strict=False)
+    )
+    return "" if in_order and {*keywords} <= {*taken} else f"{line} takes {taken}"
 
 
 @pytest.mark.parametrize("path", LISTS, ids=lambda path: path.parent.name)

@@ -131,7 +131,7 @@ def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
 COMMANDS = """
 import sys
 from unlocked import cli
-from unlocked.artifact import doctor
+from unlocked.workflow import doctor
 doctor.SCALES = ["quick"]  # the others take long
 for line in sys.argv[1:]:
     assert cli.main(line.split()) == 0, line

@@ -303,7 +303,7 @@ def test_a_setting_that_no_run_has_is_said(capsys: pytest.CaptureFixture[str]) -
 SNAKEMAKE = """
 import sys
 from types import SimpleNamespace
-from unlocked.artifact import workflow
+from unlocked.workflow import rules as workflow
 setup = workflow.Setup.read_or_exit({})
 modifier, dag = SimpleNamespace(modify_rulename=str), SimpleNamespace(forcefiles=set())
 settings = {"is_main_process": True, "executor_plugin": None, "touch": False}

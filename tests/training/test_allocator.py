@@ -11,7 +11,7 @@ import flow
 # prints the page faults of allocating 64 MB for the second time
 PROGRAM = """
 import resource, unlocked.gossip, unlocked.forward_gradient
-from unlocked.artifact import allocator
+from unlocked.training import allocator
 {call}
 for _ in range(2):
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt

@@ -23,9 +23,10 @@ from unlocked.workflow.fork_client import ADDRESS
 LITTLE = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=20"]
 CODE = """
 import os, sys
-from unlocked.artifact import ask, plan, warm
-warm.listen(plan.Plan('quick', {0}, {{'wandb': 'disabled', 'checkpoint_minutes': 0}}))
-print(os.environ[ask.ADDRESS], flush=True)
+from unlocked.planning import plan
+from unlocked.workflow import fork_client, fork_server
+fork_server.listen(plan.Plan('quick', {0}, {{'wandb': 'disabled', 'checkpoint_minutes': 0}}))
+print(os.environ[fork_client.ADDRESS], flush=True)
 sys.stdin.read()
 """
 Job = Callable[..., subprocess.Popen]

@@ -11,7 +11,7 @@ import flow
 from unlocked.workflow import snakemake_patches
 
 SNAKEFILE = """
-from unlocked.artifact import scheduler
+from unlocked.workflow import snakemake_patches
 
 rule all:
     input: expand("{k}.done", k=range(5))
@@ -20,7 +20,7 @@ rule one:
     output: touch("{k}.done")
 
 onstart:
-    scheduler.allow_one_timer(workflow.scheduler)
+    snakemake_patches.allow_one_timer(workflow.scheduler)
 """
 
 

@@ -35,7 +35,7 @@ class _ModuleWithOldNames(ModuleType):
     """A module whose old names stand for today's definitions."""
 
     def _locate(self, name: str) -> tuple[ModuleType, str]:
-        if name not in NAMES[self.__name__.removeprefix(PREFIX)]:
+        if name in vars(self) or name not in NAMES[self.__name__.removeprefix(PREFIX)]:
             return self, name
         module, _, name = resolve_path(f"{self.__name__}.{name}").rpartition(".")
         return importlib.import_module(module), name

@@ -173,7 +173,7 @@ class Display:
 
 
 def calm_scheduler(workflow: Any) -> None:
-    """Keep Snakemake's scheduler from taking the time of the trainings, see `scheduler`."""
+    """Keep Snakemake's scheduler from taking the time of the trainings, see `snakemake_patches`."""
     snakemake_patches.allow_one_timer(workflow.scheduler)
     snakemake_patches.allow_signals(workflow.scheduler)
 

@@ -12,7 +12,7 @@ import pytest
 from unlocked.gossip.topology import GRAPHS, Graph
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.papers.acid.items import comparisons, figures, tables
+from unlocked.papers.acid.items import comparisons, figures, paper_tables, tables
 
 WHEEL = Graph("wheel", lambda workers, _seed: nx.wheel_graph(workers), 4, lambda workers: "")
 CUBE = Graph("cube", WHEEL.build, 8, lambda workers: "" if workers in (8, 27, 64) else "must be a third power")
@@ -45,7 +45,7 @@ def context() -> Context:
     return Context("acid_table_4", "", "", "quick", Frames(runs, pd.DataFrame(columns=["run", "metric"])))
 
 
-@pytest.mark.parametrize("table", [tables.table_4, tables.heterogeneous_data])
+@pytest.mark.parametrize("table", [paper_tables.table_4, tables.heterogeneous_data])
 def test_tables_by_graph_have_a_row_for_it(table) -> None:
     rows = {row[0]: row[1] for row in table(context()).rows}
     assert rows["async. baseline, ring"] == "20.0"
