@@ -4,9 +4,9 @@
 format: 3
 about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
 seeds: [0, 1, 2]
-# Two more seeds for claims that the first three left undecided; `unlocked claims --power` gave their number.
+# Two more seeds for A7, which three left undecided, and for B3, whose local and random guesses have five.
 more_seeds: [3, 4]
-undecided: [A7]
+undecided: [A7, B3]
 pilot_seeds: [100]
 acid:
   about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width, 10 epochs
