@@ -18,13 +18,13 @@ A message is a `HEAD` (type, chunk, two numbers, a flag). The bytes of the chunk
 
 from __future__ import annotations
 
+import contextlib
 import select
 import socket
 import struct
 import threading
 import time
 from collections import defaultdict
-from contextlib import AbstractContextManager
 from typing import Any, NamedTuple, Protocol
 
 import numpy as np
@@ -35,6 +35,8 @@ from unlocked.gossip.distributed.wire import GONE, hang_up, start_thread
 STATUS, OFFER, ANSWER, REFUSAL, APPLIED = b"s", b"o", b"a", b"r", b"p"
 HEAD = struct.Struct("<cIqq?")
 AWAY = -1
+BATCH = 2**15  # bytes for which the receiving thread is woken, unless a message ends sooner
+LOOKS = 8  # times per timeout at which it also takes fewer
 NARROWEST, QUEUED = 4, 4  # chunks under way: at least; how many of them should be waiting in the network's queues
 
 
@@ -73,7 +75,7 @@ class Owner(Protocol):
     turns: Turns
     useful_cpu: float
 
-    def beside(self) -> AbstractContextManager[Any]: ...
+    def beside(self) -> contextlib.AbstractContextManager[Any]: ...
     def completed(self, peer: int, distance: float, seconds: float | None) -> None: ...
     def fail(self, error: Exception) -> None: ...
 
@@ -185,14 +187,26 @@ class Stream:
 
     def _read(self, size: int) -> np.ndarray:
         data = np.empty(size, np.uint8)
-        rest, seconds = data.data, self._owner.timeout
+        rest = data.data
         while rest:
-            if not self._poll.poll(1000 * seconds):
-                raise TimeoutError(f"nothing received within {seconds:g} s")
-            if not (count := self._sock.recv_into(rest)):
-                raise EOFError("the other end is gone")
-            rest = rest[count:]
+            rest = rest[self._read_some(rest) :]
         return data
+
+    def _read_some(self, into: memoryview) -> int:
+        """Receive at least one byte and return their number. The thread sleeps until a batch of them has arrived.
+
+        On a slow link it would otherwise wake for every packet, and take the interpreter from the training each time.
+        """
+        seconds = self._owner.timeout
+        with contextlib.suppress(OSError):  # not on all systems
+            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, min(len(into), BATCH))
+        for _ in range(LOOKS):
+            self._poll.poll(1000 * seconds / LOOKS)
+            with contextlib.suppress(BlockingIOError):
+                if not (count := self._sock.recv_into(into, 0, socket.MSG_DONTWAIT)):
+                    raise EOFError("the other end is gone")
+                return count
+        raise TimeoutError(f"nothing received within {seconds:g} s")
 
     def _complete(self, own: bool) -> None:
         """Count an averaging. `own`: whether this worker asked for it."""
