@@ -27,26 +27,26 @@ import torch
 from threadpoolctl import threadpool_limits
 from torch.nn.functional import cross_entropy
 
-from unlocked.artifact.config import Bases, load_scale
-from unlocked.artifact.train import data_key, load_data, training_of
 from unlocked.papers import PAPERS
 from unlocked.papers.acid.common import build_model
 from unlocked.papers.acid.settings import Acid, Evaluation, LargeBatch, Network, PartitionedData, SimulatorRuntime
 from unlocked.papers.acid.training import GossipTraining
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
+from unlocked.planning.config import RunFactory, load_scale
+from unlocked.training.runner import build_training, data_key, load_data
 from unlocked.vision.data import Dataset
 
 
 def run_of(settings: dict[str, Any]) -> Run:
     """Return a run of the A²CiD² paper at the quick scale (digits, a multilayer perceptron) with these settings."""
-    return Bases(PAPERS["acid"], load_scale("quick"), {}).run(settings)
+    return RunFactory(PAPERS["acid"], load_scale("quick"), {}).run(settings)
 
 
 def measurements(settings: dict[str, Any]) -> Iterator[Measurement]:
     """Train such a run to the end and yield its evaluations."""
     run = run_of(settings)
-    training = training_of(run, load_data(data_key(run)))
+    training = build_training(run, load_data(data_key(run)))
     for span in range(training.spans):
         for _ in training.advance(span, 0):
             pass
@@ -56,7 +56,9 @@ def measurements(settings: dict[str, Any]) -> Iterator[Measurement]:
 # The simulator's overhead, relative to forward and backward passes alone ("bare" gradients)
 
 RING = 64
-IMAGES, SIZE, BATCH = 4096, 14, 16
+IMAGES = 4096
+SIZE = 14
+BATCH = 16
 MEANINGS = {
     "engine_overhead": "time of a run's events one worker at a time / of the bare gradients (small convolutional net)",
     "engine_overhead_mlp": "the same, multilayer perceptron",
@@ -95,7 +97,8 @@ def contestants(network: str, options: pages.Options) -> dict[str, Callable[[], 
     """
     torch.set_num_threads(1)
     setup: dict[str, Any] = CIFAR10 if network == "resnet18" else SMALL | {"workers": RING}
-    data, turns = pages.noise(IMAGES, setup["size"], setup["channels"], 1), options.turns + 1
+    data = pages.noise(IMAGES, setup["size"], setup["channels"], 1)
+    turns = options.turns + 1
     run = Acid(
         data=PartitionedData(name=setup["data"], train_limit=IMAGES),  # replaced by the random data
         model=Network(name=network, width=setup["width"]),
@@ -128,7 +131,8 @@ def bare_turns(run: Acid, data: Dataset, gradients: int) -> Iterator[None]:
     Every worker has its own network, as in the simulator.
     """
     networks = [build_model(run, data).train() for _ in range(run.workers)]
-    images, labels = torch.randn(BATCH, data.channels, data.size, data.size), torch.arange(BATCH) % 10
+    images = torch.randn(BATCH, data.channels, data.size, data.size)
+    labels = torch.arange(BATCH) % 10
     for _ in range(run.evaluation.points):
         for number in range(gradients):
             network = networks[number % run.workers]
@@ -156,8 +160,9 @@ def growth_cell(study: str, workers: int) -> dict[str, Any]:
         settings["optim.epochs"] = GRADIENTS * workers / (1437 // 8)
     run = run_of(settings)
     data = load_data(data_key(run))
-    before, start = psutil.Process().memory_info().rss, time.process_time()
-    training: Any = training_of(run, data)
+    before = psutil.Process().memory_info().rss
+    start = time.process_time()
+    training: Any = build_training(run, data)
     prepared = time.process_time()
     for _ in training.advance(0, 0):
         pass

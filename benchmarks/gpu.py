@@ -21,16 +21,17 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
-from unlocked.artifact.config import Bases, load_scale
-from unlocked.artifact.plan import Plan
-from unlocked.artifact.train import training_of
 from unlocked.gossip.workers import bind, flat_parameters
 from unlocked.papers import PAPERS
 from unlocked.papers.acid.common import build_model
 from unlocked.papers.run import Run
+from unlocked.planning.config import RunFactory, load_scale
+from unlocked.planning.plan import Plan
+from unlocked.training.runner import build_training
 from unlocked.vision import models
 
-EPOCHS, IMAGES = 300, 50_000  # of a CIFAR-10 run of the A²CiD² paper at the scale `paper`
+EPOCHS = 300  # of a CIFAR-10 run of the A²CiD² paper at the scale `paper`
+IMAGES = 50_000
 
 
 @dataclass(frozen=True)
@@ -64,10 +65,12 @@ class Bench:
     """Makes trainings of one size on one device, and measures them."""
 
     def __init__(self, size: Size, device: str) -> None:
-        self.size, self.device, self.cuda = size, device, device.startswith("cuda")
+        self.size = size
+        self.device = device
+        self.cuda = device.startswith("cuda")
         self.data = pages.noise(size.images, size.pixels, 3, 4).to(device)
         self.bases = {
-            key: Bases(paper, load_scale("gpu"), {"device": device, "wandb": "disabled"})
+            key: RunFactory(paper, load_scale("gpu"), {"device": device, "wandb": "disabled"})
             for key, paper in PAPERS.items()
         }
 
@@ -80,7 +83,7 @@ class Bench:
         return self.bases[paper].run({**own, **settings})
 
     def training(self, paper: str, settings: dict[str, Any]) -> Any:
-        return training_of(self.run(paper, settings), self.data)
+        return build_training(self.run(paper, settings), self.data)
 
     def precisions(self) -> dict[str, AbstractContextManager[Any]]:
         """Return the contexts for torch's default precision and for autocast to bfloat16, keyed by name."""
@@ -96,7 +99,8 @@ class Bench:
         self._wait()
         if self.cuda:
             torch.cuda.reset_peak_memory_stats(self.device)
-        done, start = 0, time.perf_counter()
+        done = 0
+        start = time.perf_counter()
         while done < self.size.gradients:
             done += compute()
         self._wait()
@@ -170,8 +174,12 @@ class Graphed:
     """
 
     def __init__(self, model: nn.Module, vectors: Tensor, images: Tensor, labels: Tensor) -> None:
-        self.model, self.vectors, self.turn = model.train(), vectors, 0
-        self.batch, self.images, self.labels = (images, labels), images.clone(), labels.clone()
+        self.model = model.train()
+        self.vectors = vectors
+        self.turn = 0
+        self.batch = (images, labels)
+        self.images = images.clone()
+        self.labels = labels.clone()
         self.flat = flat_parameters(model)
         self.gradient = torch.zeros_like(self.flat)
         bind(model, self.flat, self.gradient)
@@ -277,7 +285,8 @@ def hours(tables: dict[str, pages.Rows]) -> pages.Rows:
 
 def described(run: Run) -> dict[str, Any]:
     """Return a row with a run's paper, data set, network and estimated hours."""
-    data, network = run.data_set, getattr(run, "model", None)
+    data = run.data_set
+    network = getattr(run, "model", None)
     return {
         "paper": run.paper,
         "data": data.name if data else "none",

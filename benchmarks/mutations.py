@@ -35,10 +35,13 @@ UNBIASED = f" --deselect={FORWARD}estimator.py::test_random_guesses_are_unbiased
 ESTIMATES = " ".join(f"{FORWARD}{name}.py" for name in ("estimate_reference", "golden", "estimator", "measures"))
 ESTIMATES += UNBIASED
 SLOW = (
-    "every_part_finds_its_runs", "the_items_show_every_part", "claims_can_be_judged_before_anything_is_trained",
-    "the_command_prints_table_and_json", "the_readme_shows_the_verdicts_that_are_kept",
-)  # fmt: skip
-CLAIMS = "tests/report/test_claims.py"
+    "every_part_finds_its_runs",
+    "the_items_show_every_part",
+    "claims_can_be_judged_before_anything_is_trained",
+    "the_command_prints_table_and_json",
+    "the_readme_shows_the_verdicts_that_are_kept",
+)
+CLAIMS = "tests/analysis/test_claims.py"
 CLAIMS += "".join(f" --deselect={CLAIMS}::test_{name}" for name in SLOW)
 TESTS = {  # for every file, the tests that should notice errors in it
     "gossip/momentum": "tests/gossip/test_momentum.py tests/gossip/test_simulator.py",
@@ -53,9 +56,9 @@ TESTS = {  # for every file, the tests that should notice errors in it
     "forward_gradient/guesses": f"{FORWARD}method.py {FORWARD}estimate_reference.py",
     "report/claims": CLAIMS,
     "report/statistics": CLAIMS,
-    "artifact/record": "tests/artifact/test_record.py",
-    "artifact/loop": "tests/artifact/test_loop.py",
-    "artifact/folders": "tests/artifact/test_record.py tests/artifact/test_loop.py tests/artifact/test_train.py",
+    "store/record": "tests/store/test_record.py",
+    "training/loop": "tests/training/test_loop.py",
+    "store/integrity": "tests/store/test_record.py tests/training/test_loop.py tests/training/test_runner.py",
     "vision/partition": "tests/vision/test_partition.py",
 }
 SWAPS = [(ast.Lt, ast.LtE), (ast.Gt, ast.GtE), (ast.Eq, ast.NotEq), (ast.Is, ast.IsNot), (ast.In, ast.NotIn)]

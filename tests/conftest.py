@@ -22,9 +22,10 @@ import pytest
 import yaml
 from hypothesis import settings
 
-from unlocked.artifact import config, record
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning import config
+from unlocked.store import integrity, record
 
 settings.register_profile("steady", deadline=None, derandomize=True, max_examples=40)
 settings.register_profile("many", settings.get_profile("steady"), max_examples=2000)  # for --hypothesis-profile=many
@@ -84,7 +85,7 @@ def tiny_run() -> MakeRun:
     Its arguments change settings: `tiny_run({"optim.lr": 1})` or `tiny_run(workers=8)`.
     """
     scale = config.load_scale("quick", [f"acid.training.{key}={value}" for key, value in TINY.items()])
-    bases = config.Bases(PAPERS["acid"], scale, {"wandb": "disabled"})
+    bases = config.RunFactory(PAPERS["acid"], scale, {"wandb": "disabled"})
     return lambda changes=None, **more: bases.run((changes or {}) | more)
 
 
@@ -97,11 +98,11 @@ def results(tmp_path: Path) -> Path:
 @pytest.fixture
 def trained(results: Path) -> Train:
     """Return a function that trains a run into `results` and returns its record."""
-    from unlocked.artifact import train
+    from unlocked.training import runner
 
     def go(run: Run) -> record.Record:
-        train.train([run], results)
-        return record.load(record.folder_of(results, run))
+        runner.train([run], results)
+        return record.load(integrity.folder_of(results, run))
 
     return go
 
@@ -109,10 +110,10 @@ def trained(results: Path) -> Train:
 @pytest.fixture(scope="session")
 def data_of() -> Callable[[Run], Any]:
     """Return a function that returns the data set of a run. Each data set is loaded only once."""
-    from unlocked.artifact import train
+    from unlocked.training import runner
 
-    load = functools.cache(train.load_data)
-    return lambda run: load(train.data_key(run))
+    load = functools.cache(runner.load_data)
+    return lambda run: load(runner.data_key(run))
 
 
 @pytest.fixture(scope="session")

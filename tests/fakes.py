@@ -16,14 +16,15 @@ import pytest
 import wandb
 from matplotlib.figure import Figure as Canvas
 
-from unlocked.artifact import mirror, record
-from unlocked.artifact.build import context_of
-from unlocked.artifact.plan import Plan
+from unlocked.analysis import claims
 from unlocked.items import output
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
-from unlocked.report import claims
+from unlocked.planning.plan import Plan
+from unlocked.report.build import context_of
 from unlocked.report.sources import Sources
+from unlocked.store import integrity, record
+from unlocked.tracking import logger
 
 SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4"]
 END = {"__typename": "PageInfo", "endCursor": None, "hasNextPage": False}  # the last page of a list on W&B's server
@@ -32,7 +33,7 @@ BUILT = ("acid_figure_1", "acid_table_4", "forward_gradient_width", "forward_gra
 
 def fake_record(run: Run, results: Path, metrics: list[str]) -> None:
     """Write a record like one from a real training, with invented results."""
-    folder = record.folder_of(results, run)
+    folder = integrity.folder_of(results, run)
     rows = [(step, step / 10, step / 4, 1.0, name, -1, 0.5) for step in (1, 2) for name in metrics]
     summary = {
         "run_id": folder.name,
@@ -158,9 +159,11 @@ class WandbServer:
         """Return one page of a project's runs that have a tag."""
         if given["project"] not in self.projects:
             return {"project": None}
-        (tag,), first = json.loads(given["filters"])["tags"]["$in"], int(given.get("cursor") or 0)
+        (tag,) = json.loads(given["filters"])["tags"]["$in"]
+        first = int(given.get("cursor") or 0)
         runs = [run for run in self.runs.values() if run["project"] == given["project"] and tag in run.get("tags", ())]
-        states, last = {None: "running", 0: "finished"}, first + given["perPage"]
+        states = {None: "running", 0: "finished"}
+        last = first + given["perPage"]
         nodes = [{"name": run["name"], "projectId": 1, "state": states.get(run["exit"], "failed")} for run in runs]
         edges = [{"node": node, "cursor": str(place)} for place, node in enumerate(nodes, start=1)]
         page = {"edges": edges[first:last], "pageInfo": END | {"hasNextPage": last < len(runs)}}
@@ -168,7 +171,8 @@ class WandbServer:
 
     def listed_views(self, given: dict[str, Any]) -> dict[str, Any]:
         """Return the saved views of one type, or only those with a given name."""
-        kind, name = given.get("viewType", "runs"), given.get("viewName")
+        kind = given.get("viewType", "runs")
+        name = given.get("viewName")
         chosen = {key: one for key, one in self.saved.items() if one["type"] == kind and name in (None, one["name"])}
         views = [{"node": one, "cursor": key} for key, one in chosen.items()]
         return {"project": {"allViews": {"edges": views, "pageInfo": END}}}
@@ -265,7 +269,8 @@ class WandbServer:
 
     def artifact(self, key: str) -> dict[str, Any]:
         """Return the description of an artifact that clients receive."""
-        own, empty = self.artifacts[key], dict.fromkeys(("description", "updatedAt", "historyStep", "commitHash"))
+        own = self.artifacts[key]
+        empty = dict.fromkeys(("description", "updatedAt", "historyStep", "commitHash"))
         project = {"id": "1", "internalId": "1", "name": "unlocked", "entity": {"id": "1", "name": "team"}}
         sequence = {"__typename": "ArtifactSequence", "id": key, "name": own["name"], "project": project}
         shown = {"id": key, "artifactSequence": sequence, "versionIndex": 0, "artifactType": {"name": own["type"]}}
@@ -339,7 +344,7 @@ def wandb_here(patch: pytest.MonkeyPatch, home: Path) -> Iterator[WandbServer]:
             patch.setenv(f"WANDB_{name}", value)
         patch.setenv("HOME", str(home))
         wandb.teardown()
-        mirror.ready.cache_clear()
+        logger.is_reachable.cache_clear()
         yield fake
         wandb.teardown()
-        mirror.ready.cache_clear()
+        logger.is_reachable.cache_clear()

@@ -11,13 +11,13 @@ import pandas as pd
 import pytest
 
 from fakes import fake_sources
-from unlocked.artifact import build as builds
-from unlocked.artifact import workflow
-from unlocked.artifact.plan import Plan
-from unlocked.artifact.shipped import pack, read
 from unlocked.errors import DataError
-from unlocked.report import redraw, runs
+from unlocked.planning.plan import Plan
+from unlocked.report import build as builds
+from unlocked.report import redraw, runs_table
 from unlocked.report.sources import FIGURES
+from unlocked.store.archive import pack, read
+from unlocked.workflow import rules
 
 WITHOUT_HISTORIES = (  # figures: curves, whose older files lack the number of diverged runs, and a grid; tables
     "acid_disagreement",
@@ -61,7 +61,8 @@ def test_numbers_that_todays_figure_cannot_be_drawn_from(
     plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """If an older version lacked a column that is needed now, the shipped files are kept and one line says so."""
-    item, shipped = plan.item("acid_figure_1"), tmp_path / "shipped"
+    item = plan.item("acid_figure_1")
+    shipped = tmp_path / "shipped"
     known = item.stem(shipped, "reduced").parent
     known.mkdir(parents=True)
     for path in item.stem(FIGURES, "reduced").parent.glob("figure_1.*"):
@@ -77,7 +78,7 @@ def test_numbers_that_todays_figure_cannot_be_drawn_from(
 def test_from_histories_that_were_shipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One file with the histories of all runs is enough to compute the same numbers as from the records."""
     made = fake_sources(tmp_path / "there")
-    runs.write(made, made.table_of_runs)
+    runs_table.write(made, made.table_of_runs)
     item = made.plan.item("acid_figure_1")
     first = builds.build(item, made.plan, made.results, tmp_path / "first")
     monkeypatch.setattr(redraw, "FIGURES", made.figures)
@@ -90,7 +91,7 @@ def test_from_histories_that_were_shipped(tmp_path: Path, monkeypatch: pytest.Mo
 def test_claims_need_the_histories_of_all_runs_that_are_known(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """If only some histories were shipped, the shipped verdicts are kept."""
     made = fake_sources(tmp_path / "there")
-    runs.write(made, made.table_of_runs)
+    runs_table.write(made, made.table_of_runs)
     pack(made.records[:1], made.table_of_runs.with_suffix(".zip"))
     monkeypatch.setattr(redraw, "FIGURES", made.figures)
     paths = redraw.build(made.plan.item("claims_verdicts"), made.plan, tmp_path / "results", tmp_path)
@@ -104,9 +105,7 @@ def test_of_a_scale_that_is_not_complete_what_was_shipped() -> None:
     Otherwise it trains the runs of every item.
     """
     settings = {"scale": "photographs", "reuse": "shipped"}
-    some, every = (
-        workflow.files_of_items(workflow.Setup.read_or_exit(own)) for own in (settings, {"scale": "photographs"})
-    )
+    some, every = (rules.files_of_items(rules.Setup.read_or_exit(own)) for own in (settings, {"scale": "photographs"}))
     assert "paper_figures/photographs/claims/effects.pdf" in some
     assert all((FIGURES.parent / path).is_file() for path in some)
     assert {*some} < {*every}

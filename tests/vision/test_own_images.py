@@ -12,8 +12,8 @@ import torch
 from PIL import Image, ImageCms
 
 from unlocked import cli
-from unlocked.artifact.config import ROOT, run_from
 from unlocked.errors import DataError
+from unlocked.planning.config import ROOT, run_from
 from unlocked.vision.data import DATASETS, kept, load, splits, there, viewer
 from unlocked.vision.data.registry import data_set
 from vision.test_data_images import pictures, served, write_image, write_parquet
@@ -208,7 +208,8 @@ def test_a_fifth_is_held_out_without_a_test_set(tmp_path, place):
     names = ["bus"] * 10 + ["car"] + ["train"] * 2
     for number, (name, pixels) in enumerate(zip(names, pictures(13), strict=True)):
         write_image(tmp_path / "pets" / f"{place}{name}" / f"{number}.png", pixels)
-    read, about = load("folder:pets", tmp_path), there("folder:pets", str(tmp_path))
+    read = load("folder:pets", tmp_path)
+    about = there("folder:pets", str(tmp_path))
     assert (read.test.labels.tolist(), read.copies) == ([0, 0, 2], "a fifth held out for testing")
     assert (about.train, about.test, about.classes) == (len(read.train), 3, 3)
     assert sorted(map(bytes, [*served(read.train), *served(read.test)])) == sorted(map(bytes, pictures(13)))

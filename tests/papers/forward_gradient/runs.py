@@ -9,9 +9,10 @@ from typing import Any
 from torch import Tensor
 
 from comparison import train_here
-from unlocked.artifact import config, record
 from unlocked.papers import PAPERS
 from unlocked.papers.forward_gradient.training import ForwardTraining
+from unlocked.planning import config
+from unlocked.store import record
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 
@@ -27,9 +28,9 @@ TINY: dict[str, Any] = {
 
 
 @functools.cache
-def bases() -> config.Bases:
+def bases() -> config.RunFactory:
     overrides = [f"forward_gradient.training.{key}={value}" for key, value in TINY.items()]
-    return config.Bases(PAPERS["forward_gradient"], config.load_scale("quick", overrides), {"wandb": "disabled"})
+    return config.RunFactory(PAPERS["forward_gradient"], config.load_scale("quick", overrides), {"wandb": "disabled"})
 
 
 def tiny(**settings: Any) -> Any:

@@ -34,14 +34,15 @@ KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}  # secon
 PROOF_SECONDS = 10.0  # time limit of the handshake
 NONCE = DIGEST = 32  # bytes
 SIZES = struct.Struct("<IQ")  # bytes of the JSON, bytes of all arrays
-TEXT_MOST, BYTES_MOST = 2**24, 2**38  # largest sizes that are accepted
+TEXT_MOST = 2**24  # largest sizes that are accepted
+BYTES_MOST = 2**38
 
 
 class Stranger(EOFError):
     """Raised if the other end does not know the key or does not follow the protocol."""
 
 
-def exactly(sock: socket.socket, into: memoryview) -> None:
+def recv_exact(sock: socket.socket, into: memoryview) -> None:
     """Receive bytes from a socket until the buffer `into` is full."""
     while into:
         if not (count := sock.recv_into(into)):
@@ -52,7 +53,7 @@ def exactly(sock: socket.socket, into: memoryview) -> None:
 def read(sock: socket.socket, size: int) -> bytes:
     """Receive exactly `size` bytes."""
     data = bytearray(size)
-    exactly(sock, memoryview(data))
+    recv_exact(sock, memoryview(data))
     return bytes(data)
 
 
@@ -99,7 +100,7 @@ def prove(sock: socket.socket, key: bytes, server: bool, seconds: float | None =
     sock.settimeout(None)
 
 
-def introduced(
+def handshake(
     sock: socket.socket, key: bytes, *mine: Any, server: bool, seconds: float | None = PROOF_SECONDS
 ) -> tuple[Channel, list[Any]]:
     """Make the handshake: check that both ends know the key, then exchange introductions.
@@ -158,7 +159,8 @@ def key_file(path: Path) -> bytes:
             file.write(secrets.token_bytes(32))
         with contextlib.suppress(FileExistsError):
             os.link(new, path)  # atomic: processes that start together all read the file of the first one
-        about, secret = path.stat(), path.read_bytes()
+        about = path.stat()
+        secret = path.read_bytes()
     except OSError as error:
         raise SettingError(KEY, None, f"must hold a secret, as {path} cannot be used ({error.strerror})") from None
     finally:
@@ -172,7 +174,8 @@ class Channel:
     """One end of a connection. Any thread may call `send`, but only one thread `receive`."""
 
     def __init__(self, sock: socket.socket) -> None:
-        self.sock, self._sending = sock, threading.Lock()
+        self.sock = sock
+        self._sending = threading.Lock()
 
     def fileno(self) -> int:
         return self.sock.fileno()
@@ -205,19 +208,22 @@ class Channel:
         length, size = SIZES.unpack(read(self.sock, SIZES.size))
         if length > TEXT_MOST or size > BYTES_MOST:
             raise Stranger("a message is larger than any")
-        text, data = read(self.sock, length), np.empty(size, np.uint8).data
-        exactly(self.sock, data)
+        text = read(self.sock, length)
+        data = np.empty(size, np.uint8).data
+        recv_exact(self.sock, data)
 
         def arrays(found: dict[str, Any]) -> Any:
             """Replace the dtype and shape of an array by the array itself, taken from the start of `data`."""
             nonlocal data
             if found.keys() != {"array"}:
                 return found
-            kind, shape = np.dtype(found["array"][0]), tuple(found["array"][1])
+            kind = np.dtype(found["array"][0])
+            shape = tuple(found["array"][1])
             if kind.hasobject:
                 raise ValueError("an array of objects")
             size = kind.itemsize * int(np.prod(shape, dtype=np.int64))
-            taken, data = data[:size], data[size:]
+            taken = data[:size]
+            data = data[size:]
             return np.frombuffer(taken, kind).reshape(shape)
 
         try:

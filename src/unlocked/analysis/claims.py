@@ -1,0 +1,379 @@
+"""Judges the papers' claims: effect, 95 % interval and verdict for every part of every claim.
+
+Claims are defined in `configs/claims.yaml`. Each part of a claim compares a statistic of the claim's runs with a
+threshold. A claim is supported if all its parts are. One refuted part is enough to refute it, so the tests that could
+refute a part get Holm's correction for multiple testing. Parts marked as limits show how far the claim extends: they
+are tested without this correction and do not affect the claim's verdict.
+
+Each part is judged a second time, by the numbers that the paper prints (`printed`).
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Collection, Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+
+from unlocked.analysis import inference, printed, statistics
+from unlocked.analysis.inference import FEWEST, LEVEL, Effect, Undefined
+from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
+from unlocked.analysis.statistics import Evidence, NotRun, RunMismatchError
+from unlocked.errors import DataError, SettingError
+from unlocked.items.frames import Frames
+from unlocked.items.table import NONE, PUBLISHED, Table
+from unlocked.planning.plan import Claim
+from unlocked.planning.schema import Part
+from unlocked.settings import flatten
+from unlocked.store import migrations
+
+INCONCLUSIVE = "inconclusive"
+NOT_RUN = "not run"
+NO_DIFFERENCE = "no difference"  # the effect lies within the margin around the threshold
+PIPELINE_CHECK = "pipeline check"  # too few seeds for a verdict; only shows that the statistic can be computed
+LATER: dict[str, Any] = {  # columns that older tables lack, with the value of an empty cell
+    "caveat": "",
+    "printed_effect": math.nan,
+    "printed_pairs": 0,
+    "printed_hold": 0,
+    "printed_verdict": "",
+    "printed_note": "",
+    "printed_refusal": "",
+    "claim_printed_verdict": "",
+}
+COLUMNS = (
+    "id",
+    "paper",
+    "kind",
+    "part",
+    "claim",
+    "source",
+    "statistic",
+    "conditions",
+    "effect",
+    "low",
+    "high",
+    "n",
+    "threshold",
+    "p",
+    "verdict",
+    "reason",
+    "claim_verdict",
+    "unit",
+    "limit",
+    *LATER,
+)
+HEADER = ("id", "statement", "effect [95 % interval]", "n", "claimed", "verdict")
+IN_THE_PAPER = f"cells{PUBLISHED}"  # header of the column with the verdicts on the paper's own numbers
+KINDS = {  # prefix of a claim's sentence, by kind
+    "published": "",
+    "ours": "(ours) ",
+    "others": "(another paper's) ",
+    "check": "(check) ",
+}
+WORST_FIRST = (NOT_SUPPORTED, NOT_RUN, PIPELINE_CHECK, NO_DIFFERENCE, INCONCLUSIVE, SUPPORTED)
+
+
+def bounds(part: Part) -> tuple[float, float]:
+    """Return the lower and upper end of the range in which the effect should lie; one of them may be infinite."""
+    if part.between is not None:
+        return part.between[0], part.between[1]
+    return -math.inf if part.above is None else part.above, math.inf if part.below is None else part.below
+
+
+def threshold(part: Part) -> str:
+    """Format a part's threshold, e.g. `< 1`, `> 0 (margin 0.3)` or `0.8 to 1.25`."""
+    low, high = bounds(part)
+    if math.isfinite(low) and math.isfinite(high):
+        return f"{low:g} to {high:g}"
+    side = f"< {high:g}" if math.isinf(low) else f"> {low:g}"
+    return side if part.margin is None else f"{side} (margin {part.margin:g})"
+
+
+def margins(part: Part) -> tuple[float, float] | None:
+    """Return the range around the threshold in which an effect counts as no difference, or None without a margin.
+
+    For ratios the margin is relative: the range is from threshold / (1 + margin) to threshold * (1 + margin).
+    """
+    if part.margin is None:
+        return None
+    edge = next(filter(math.isfinite, bounds(part)))
+    if part.unit == "ratio":
+        return edge / (1 + part.margin), edge * (1 + part.margin)
+    return edge - part.margin, edge + part.margin
+
+
+def verdict(effect: Effect, part: Part, holds: float, fails: float) -> str:
+    """Return the verdict on one part.
+
+    `holds` and `fails` are the p-values of the tests that the effect lies inside and outside the claimed range; `fails`
+    includes Holm's correction, except for limits.
+    """
+    if effect.n < FEWEST:
+        return PIPELINE_CHECK
+    if min(holds, fails) < LEVEL:
+        return SUPPORTED if holds < fails else NOT_SUPPORTED
+    return NO_DIFFERENCE if is_within_margin(effect, part) else INCONCLUSIVE
+
+
+def is_within_margin(effect: Effect, part: Part) -> bool:
+    """Check whether the effect lies significantly within the part's margin around the threshold."""
+    same = margins(part)
+    return effect.n >= FEWEST and same is not None and effect.inside(*same) < LEVEL
+
+
+def combine_verdicts(verdicts: Iterable[str]) -> str:
+    """Return a claim's verdict, which is the worst verdict of its parts."""
+    return min(verdicts, key=WORST_FIRST.index)
+
+
+def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) -> tuple[Effect, str | None]:
+    """Return the effect of a part and None, or an empty effect and a verdict if it cannot be computed.
+
+    If some runs with `more_seeds` have no record, none of these seeds counts.
+    """
+    try:
+        return statistics.measure_effect(part.statistic, evidence.among(part.runs), part.arguments), None
+    except (NotRun, RunMismatchError) as problem:
+        if more_seeds:
+            first = ~evidence.frames.column("seed").isin(more_seeds)
+            return effect_of(part, Evidence(evidence.frames.where(first)))
+        return Effect(note=str(problem)), NOT_RUN
+    except Undefined as problem:
+        return Effect(note=str(problem)), INCONCLUSIVE
+
+
+def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
+    """Judge a claim; returns one dictionary per part, with those `COLUMNS` that describe parts."""
+    effects = {name: effect_of(part, evidence, claim.more_seeds) for name, part in claim.parts.items()}
+    alone = {name: effects[name][0].outside(*bounds(part)) for name, part in claim.parts.items()}
+    must_hold = [name for name, part in claim.parts.items() if not part.limit]
+    refuted = alone | dict(zip(must_hold, inference.holm([alone[name] for name in must_hold]), strict=True))
+    rows = []
+    for name, part in claim.parts.items():
+        (effect, none) = effects[name]
+        holds = effects[name][0].inside(*bounds(part))
+        about: dict[str, Any] = {"part": name, "statistic": part.says, "unit": part.unit, "threshold": threshold(part)}
+        about |= {"effect": effect.value, "low": effect.low, "high": effect.high, "n": effect.n, "p": holds}
+        about |= {"verdict": none or verdict(effect, part, holds, refuted[name]), "limit": part.limit}
+        corrected = alone[name] < LEVEL <= refuted[name] and effect.n >= FEWEST
+        about |= {"reason": explain_result(effect, part, corrected), "caveat": part.caveat}
+        finding = printed.judge_part(part, claim.cells, *bounds(part))
+        about |= {f"printed_{key}": value for key, value in vars(finding).items()}
+        rows.append(about | {"printed_refusal": " ".join(part.printed.refused.split())})
+    return rows
+
+
+def explain_result(effect: Effect, part: Part, corrected: bool) -> str:
+    """Return remarks on a part's result, or an empty string.
+
+    They name problems with the effect, too few seeds, an effect that is smaller than the margin, and an interval that
+    would refute the part if Holm's correction did not apply.
+    """
+    few = f"{effect.n} seeds, and a verdict needs {FEWEST}" if 1 < effect.n < FEWEST else ""
+    holm = "refuted by its interval alone, not after Holm's correction over the parts" * corrected
+    return "; ".join(filter(None, [effect.note, few, "smaller than the margin" * is_within_margin(effect, part), holm]))
+
+
+def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
+    """Judge claims by those of their runs that are in `frames`; returns one row per part, with `COLUMNS`."""
+    rows = []
+    for name, claim in claims.items():
+        own = claim.config
+        parts = judge_claim(claim, Evidence.of(claim.runs, frames))
+        about = {"id": name, "conditions": conditions(claim)}
+        about |= {key: getattr(own, key) for key in ("paper", "kind", "claim", "source")}
+        about["claim_verdict"] = combine_verdicts(part["verdict"] for part in parts if not part["limit"])
+        theirs = (part["printed_verdict"] for part in parts if not part["limit"])
+        about["claim_printed_verdict"] = min(theirs, key=printed.WORST_FIRST.index)
+        rows += [about | part for part in parts]
+    return pd.DataFrame(rows, columns=list(COLUMNS))
+
+
+def conditions(claim: Claim) -> str:
+    """Return the claim's conditions as text, with the values that its runs have for the claim's `settings`."""
+    stated = " ".join(f"{claim.config.conditions} {claim.config.note}".split())
+    values = []
+    runs = [flatten(run.identity()) for run in claim.runs.values()]
+    for key in claim.config.settings if runs else ():
+        present: set[Any] = {run[key] for run in runs if key in run}
+        if not present:
+            raise SettingError(f"configs/claims.yaml: {claim.id}.settings", key, "is not a setting of the claim's runs")
+        texts = ["none"] * (None in present) + [
+            f"{value:g}" if isinstance(value, float) else str(value) for value in sorted(present - {None})
+        ]
+        values.append(f"{key} {', '.join(texts)}")
+    return f"{stated} Settings: {'; '.join(values)}." if values else stated
+
+
+def read(path: Path) -> pd.DataFrame:
+    """Read the result of `table` from its CSV file; returns no rows if the file does not exist.
+
+    Raises `DataError` if columns are missing or the file has a newer format.
+    """
+    if not path.is_file():
+        return pd.DataFrame(columns=list(COLUMNS))
+    numbers = ("effect", "low", "high", "printed_effect", "printed_pairs", "printed_hold")
+    rows = pd.read_csv(path, keep_default_na=False, na_values=dict.fromkeys(numbers, ""))
+    rows = _complete(migrations.upgrade_table(rows, path, kind="published", p=math.nan, limit=False))
+    if missing := [name for name in COLUMNS if name not in rows]:
+        raise DataError(f"{path}: has no column {missing[0]}; delete it and build the claims again")
+    return rows[list(COLUMNS)].assign(limit=rows["limit"].astype(str) == "True")  # an empty cell means False
+
+
+def _complete(rows: pd.DataFrame) -> pd.DataFrame:
+    """Return verdicts with all columns of `LATER`, and with their empty cells filled."""
+    later = rows.reindex(columns=list(LATER)).astype(object)
+    filled = {name: later[name].where(later[name].notna() & (later[name] != ""), LATER[name]) for name in LATER}
+    return rows.assign(**{name: column.astype(type(LATER[name])) for name, column in filled.items()})
+
+
+def read_bounds(asked: str) -> tuple[float, float]:
+    """Return the `bounds` of a threshold that `threshold` has formatted."""
+    match asked.split():
+        case ["<", high, *_]:
+            return -math.inf, float(high)
+        case [">", low, *_]:
+            return float(low), math.inf
+    low, _, high = asked.partition(" to ")
+    return float(low), float(high)
+
+
+def interval_text(effect: float, low: float, high: float, asked: str = "") -> str:
+    """Format an effect with its interval, e.g. `0.61 [0.58, 0.64]`, or a dash if there is no effect.
+
+    Numbers have three significant digits. An end of the interval gets more if it would otherwise look equal to `asked`,
+    a threshold as formatted by `threshold`.
+    """
+    if math.isnan(effect):
+        return NONE
+    # files store six digits: round to these first, so that saving a table does not change how it is printed
+    effect, low, high = (float(f"{value:.6g}") for value in (effect, low, high))
+    edges = {float(number) for number in re.findall(r"-?[\d.]+", asked.partition(" (")[0])}
+    ends = "" if math.isnan(low) else f" [{format_distinct(low, edges)}, {format_distinct(high, edges)}]"
+    return f"{effect:.3g}{ends}".replace("-", "−")
+
+
+def format_distinct(value: float, edges: Collection[float]) -> str:
+    """Format a number with three significant digits, or up to six if it would look equal to one of `edges`."""
+    texts = (f"{value:.{digits}g}" for digits in range(3, 7))
+    return next(text for text in texts if float(text) == value or float(text) not in edges)
+
+
+def by_claim(rows: pd.DataFrame) -> list[list[dict[str, Any]]]:
+    """Group the rows of `table` by claim, the papers' claims first.
+
+    Adds as texts our effect (`interval`), the paper's (`printed`) and the threshold (`claimed`).
+    """
+    grouped: dict[str, list[dict[str, Any]]] = {}
+    for part in _complete(rows).to_dict("records"):
+        part["interval"] = interval_text(part["effect"], part["low"], part["high"], part["threshold"])
+        part["claimed"] = part["threshold"].replace("-", "−")
+        part["printed"] = _format_printed(part)
+        grouped.setdefault(part["id"], []).append(part)
+    return sorted(grouped.values(), key=lambda parts: parts[0]["kind"] != "published")
+
+
+def _format_printed(part: Mapping[str, Any]) -> str:
+    """Format the effect in the paper's own numbers, e.g. `8.2, 37 of 41 pairs`; empty if it prints none."""
+    if math.isnan(part["printed_effect"]):
+        return ""
+    pairs = f", {part['printed_hold']} of {part['printed_pairs']} pairs" * (part["printed_pairs"] > 1)
+    return interval_text(part["printed_effect"], math.nan, math.nan) + pairs
+
+
+def format_printed_verdict(part: Mapping[str, Any]) -> str:
+    """Return the verdict on a part by the paper's own numbers, with the effect; empty if it prints nothing on it."""
+    return ": ".join(filter(None, (part["printed_verdict"], part["printed"])))
+
+
+def deciding_in_the_paper(parts: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the first part that has the same verdict by the paper's numbers as its claim; limits are ignored."""
+    must_hold = [part for part in parts if not part["limit"]]
+    return next((part for part in must_hold if part["printed_verdict"] == part["claim_printed_verdict"]), must_hold[0])
+
+
+def caveats(parts: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the limits that were run and are to be shown next to the claim's verdict."""
+    return [part for part in parts if part["caveat"] and part["verdict"] != NOT_RUN]
+
+
+def statement(part: dict[str, Any]) -> str:
+    """Return the claim's sentence, with a prefix if it is not a claim of the papers."""
+    return str(KINDS[part["kind"]] + part["claim"])
+
+
+def deciding_part(parts: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the first part that has the same verdict as its claim; limits are ignored."""
+    must_hold = [part for part in parts if not part["limit"]]
+    return next((part for part in must_hold if part["verdict"] == part["claim_verdict"]), must_hold[0])
+
+
+def describe_so_far(parts: list[dict[str, Any]]) -> dict[str, Any]:
+    """Return the part that decided a claim.
+
+    If the claim has no verdict yet because parts were not run, those that were run decide, and `in_part` is set.
+    """
+    ran = [part for part in parts if part["verdict"] != NOT_RUN and not part["limit"]]
+    if parts[0]["claim_verdict"] != NOT_RUN or not ran:
+        return deciding_part(parts)
+    verdict = combine_verdicts(part["verdict"] for part in ran)
+    return deciding_part([part | {"claim_verdict": verdict, "in_part": True} for part in ran])
+
+
+def as_table(rows: pd.DataFrame) -> Table:
+    """Format verdicts as a table: a row per claim, followed by a row for each of its parts, limits last.
+
+    Sources, conditions and remarks become notes. Parts with the same description and threshold are shown once; they
+    occur, for example, if a scale has only one number of workers.
+    """
+    cells: list[tuple[str, ...]] = []
+    notes = []
+    for parts in by_claim(rows):
+        claim = parts[0]
+        parts = list({(label_part(part), part["claimed"]): part for part in parts}.values())
+        parts.sort(key=lambda part: bool(part["limit"]))
+        theirs = claim["claim_printed_verdict"] or NONE
+        cells.append((claim["id"], statement(claim), "", "", "", claim["claim_verdict"], theirs))
+        for part in parts:
+            ours = (part["interval"], str(part["n"]), part["claimed"], part["verdict"])
+            cells.append(("", label_part(part), *ours, format_printed_verdict(part) or NONE))
+        notes.append(_write_note(parts))
+    return Table((*HEADER, IN_THE_PAPER), tuple(cells), (False,) * (len(HEADER) + 1), tuple(notes), rows)
+
+
+def _write_note(parts: list[dict[str, Any]]) -> str:
+    """Return a claim's source and conditions, remarks on our results, and where the paper prints its own."""
+    claim = parts[0]
+    ran = [part for part in parts if part["verdict"] != NOT_RUN]  # otherwise the verdict is explanation enough
+    reasons = "; ".join(f"{part['part']}: {part['reason']}" for part in ran if part["reason"])
+    limits = sum(part["limit"] for part in parts)
+    sentences = [f"{claim['id']}: {claim['source']}.", claim["conditions"]]
+    if len(parts) - limits > 1 or limits:
+        sentences.append(f"All parts must hold{' except for the limits' * (limits > 0)}.")
+    sentences += [f"Note on {reasons}."] * bool(reasons)
+    for part in parts:
+        if part["printed_note"]:
+            sentences += [f"Published on {part['part']}: {part['printed_note']}.", part["printed_refusal"]]
+    return " ".join(filter(None, sentences))
+
+
+def label_part(part: Mapping[str, Any]) -> str:
+    """Return the label of a part's row in the table."""
+    return f"· {'limit: ' * bool(part['limit'])}{part['statistic']}"
+
+
+def as_text(rows: pd.DataFrame) -> str:
+    """Format verdicts for a terminal: a line with each claim and its verdict, followed by a line per part."""
+    lines = []
+    for parts in by_claim(rows):
+        lines.append(f"{parts[0]['id']}  {parts[0]['claim_verdict']}: {statement(parts[0])}")
+        for part in parts:
+            text = "      {verdict}: {statistic}: {interval}, n = {n}, claimed {claimed}".format(**part)
+            text += ", a limit" * bool(part["limit"])
+            text += f" ({part['reason']})" * bool(part["reason"])
+            lines.append(text + f"; in the paper {format_printed_verdict(part)}" * bool(part["printed_verdict"]))
+    return "\n".join(lines)

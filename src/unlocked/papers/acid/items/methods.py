@@ -1,0 +1,149 @@
+"""Names and colours of methods, graphs and rates, and comparisons of runs, shared by all tables and figures."""
+
+from __future__ import annotations
+
+import functools
+import itertools
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+import pandas as pd
+from matplotlib.colors import LinearSegmentedColormap
+
+from unlocked.errors import SettingError
+from unlocked.gossip import topology
+from unlocked.gossip.topology import GRAPHS
+from unlocked.items import style
+from unlocked.items.frames import Frames
+
+NAMES = {"allreduce": "AR-SGD", "baseline": "async. baseline", "acid": "A²CiD²"}
+COLORS = {"allreduce": style.BLACK, "baseline": style.BLUE, "acid": style.RED}
+WIDTHS: dict[str, dict[str, Any]] = {  # line styles with which overlapping curves stay visible
+    "allreduce": {"linestyle": (0, (3, 1)), "zorder": 3},
+    "baseline": {"linewidth": 2.6, "alpha": 0.45},
+    "acid": {"linewidth": 1.0, "zorder": 3},
+}
+PARTITION_NAMES = {"iid": "iid", "dirichlet": "Dirichlet", "label_sorted": "label-sorted"}
+Cases = Mapping[str, Mapping[str, Any]]  # settings that select the runs of a row, by the row's label
+TIMES = {0.5: "half", 1.0: "", 2.0: "twice"}  # by communication rate: the word before `the communication`
+DASHES = {0.5: ":", 1.0: "-", 2.0: "--"}
+
+
+FITTED = (16, 64, 256, 1024)  # numbers of workers over which exponents are fitted: all graphs exist for them
+
+
+def shades(method: str, count: int) -> list[Any]:
+    """Return `count` shades of a method's colour, from light to full."""
+    colors = LinearSegmentedColormap.from_list(method, ["0.94", COLORS[method]])
+    return [colors(part) for part in np.linspace(1, 0.4, count)[::-1]]
+
+
+def color_of_size(workers: int) -> str:
+    """Return the colour of a number of workers in figures that compare several; the same in all of them."""
+    return {16: style.ORANGE, 64: style.PURPLE, 4: style.BLUE, 8: style.RED, 32: style.GREEN}.get(workers, style.SKY)
+
+
+def named(method: str, rate: float | None = None) -> str:
+    """Return a method's name, with the communication rate if that is not 1: `A²CiD², twice the communication`."""
+    times = "" if rate is None or pd.isna(rate) else TIMES.get(rate, f"{rate:g} ×")
+    return f"{NAMES[method]}, {times} the communication" if times else NAMES[method]
+
+
+def at_rate(method: str, rate: float) -> dict[str, Any]:
+    """Return the label, colour and line style of a method at a communication rate."""
+    return {"label": named(method, rate), "color": COLORS[method], "linestyle": DASHES.get(rate, "-.")}
+
+
+def by_workers(workers: Sequence[int]) -> Callable[[str, int], dict[str, Any]]:
+    """Return a function from (method, number of workers) to the label and style of a curve.
+
+    Larger numbers have darker shades. If there are several, many curves overlap: the baseline's are then wide and drawn
+    first, so that they stay visible under the others.
+    """
+    colors = {method: dict(zip(workers, shades(method, len(workers)), strict=True)) for method in NAMES}
+    return lambda method, n: {
+        "label": f"{NAMES[method]}, n = {n}",
+        "color": colors[method][n],
+        **(WIDTHS[method] if len(workers) > 1 else {}),
+    }
+
+
+@functools.cache
+def chi(graph: str, workers: int) -> tuple[float, float]:
+    """Return chi1 and chi2 of a graph. Cached because they take seconds for a thousand workers."""
+    return topology.chi(topology.build(graph, workers))
+
+
+def graphs_of(sizes: Iterable[int]) -> list[str]:
+    """Return the names of the graphs that exist for all of these numbers of workers."""
+
+    def exists(name: str, workers: int) -> bool:
+        try:
+            topology.check(name, workers)
+        except SettingError:
+            return False
+        return True
+
+    return [name for name in GRAPHS if all(exists(name, workers) for workers in sizes)]
+
+
+def constants(graphs: Iterable[str], sizes: Sequence[int]) -> pd.DataFrame:
+    """Return chi1, chi2 and `root` = sqrt(chi1 chi2), with one row per graph and number of workers."""
+    rows = [(name, n, *chi(name, n)) for name, n in itertools.product(graphs, sizes)]
+    table = pd.DataFrame(rows, columns=["graph", "workers", "chi1", "chi2"])
+    return table.assign(root=(table["chi1"] * table["chi2"]) ** 0.5)
+
+
+def reference(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str], names: Sequence[str]) -> pd.DataFrame:
+    """Look up the reference run of every run, and return its columns `names`, indexed like `runs`.
+
+    The reference run is the one among `chosen` with the same seed and the same values in the columns `same`. Values are
+    missing if there is no such run or if it diverged.
+    """
+    keys = [*same, "seed"]
+    known = runs[chosen & ~runs["diverged"]].set_index(keys)[[*names]]
+    return runs[keys].join(known, on=keys)[[*names]]
+
+
+def below(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str]) -> pd.Series:
+    """Return for each run whether its learning rate is below that of its reference runs.
+
+    These are the `chosen` runs, including diverged ones, with the same values in the columns `same`.
+    """
+    rates = runs[chosen].groupby(list(same))["optim.lr"].min().rename("known")
+    return runs["optim.lr"] < runs[list(same)].join(rates, on=list(same))["known"]
+
+
+TITLES: dict[str, Callable[[Any], str]] = {  # how a row's label shows the value of a setting
+    "graph": lambda name: GRAPHS[name].title,
+    "rate": lambda rate: f"{rate:g} com/∇",
+}
+
+
+def rows(setting: str, *values: tuple[str, Any]) -> dict[str, dict[str, Any]]:
+    """Return table rows by label: for each (method, value of `setting`), the settings that select its runs."""
+    title = TITLES[setting]
+    return {f"{NAMES[method]}, {title(value)}": {"method": method, setting: value} for method, value in values}
+
+
+def with_others(known: Cases, setting: str, frames: Frames) -> Cases:
+    """Add a row for each method and value of `setting` that `known` lacks, e.g. for runs with a user-defined graph."""
+    cases = [tuple(case.values()) for case in known.values()]
+    there = frames.select(method=["baseline", "acid"]).runs
+    others = there[["method", setting]].drop_duplicates().itertuples(index=False, name=None) if len(there) else ()
+    return {**known, **rows(setting, *(case for case in others if case not in cases))}
+
+
+# The files in `configs/published/` refer to these labels.
+GRAPH_ROWS = {NAMES["allreduce"]: {"method": "allreduce", "graph": None}} | rows(
+    "graph",
+    ("baseline", "complete"),
+    ("baseline", "exponential"),
+    ("acid", "exponential"),
+    ("baseline", "ring"),
+    ("acid", "ring"),
+)
+RATE_ROWS = {NAMES["allreduce"]: {"method": "allreduce", "rate": None}} | rows(
+    "rate", *itertools.product(("baseline", "acid"), (1.0, 2.0))
+)

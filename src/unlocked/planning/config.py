@@ -1,0 +1,391 @@
+"""Turns YAML files and command-line overrides into typed settings: frozen `Run` and `Scale` objects.
+
+A run's settings come from five places, each of which overrides those before it: the defaults of its kind,
+`configs/<paper>/training.yaml` (the paper's settings), `configs/<paper>/recipes.yaml` (those of single methods and data
+sets, if the scale asks for them), the `training` part of the scale, and one point of an item's grid. If the point has
+no learning rate, the run uses the one that the scale's learning-rate sweep chose for its method, if there is one.
+"""
+
+from __future__ import annotations
+
+import difflib
+import functools
+import itertools
+import re
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import yaml
+from omegaconf import DictConfig, OmegaConf
+from omegaconf.errors import OmegaConfBaseException
+
+from unlocked._utils import paths
+from unlocked._utils.console import say
+from unlocked.errors import IdleSetting, SettingError, choose, one_line
+from unlocked.items.cell import matches
+from unlocked.papers import PAPERS
+from unlocked.papers.run import Paper, PaperScale, Run
+from unlocked.planning import lr_sweep, migrations
+from unlocked.planning.lr_sweep import Cell
+from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting
+
+ROOT = paths.ROOT
+CONFIGS = ROOT / "configs"
+SCALES = ("quick", "reduced", "photographs", "gpu", "paper")  # shipped scales, in the order in which they are shown
+LAST = re.compile(r"\$\{([\w.]+)\[-1\]\}")  # ${scale.acid.workers[-1]}, which OmegaConf before 2.4 cannot resolve
+
+
+def read_yaml(path: Path) -> dict[str, Any]:
+    """Return the mapping in a YAML file, and warn about keys that occur twice.
+
+    Raises `SettingError` if the file cannot be read or does not contain a mapping.
+    """
+    try:
+        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(path.read_text(encoding="utf-8"))
+        node = loader.get_single_node()
+        for name in find_repeated_keys(node):
+            say(f"{path}: {name} is set twice; the last value is used")
+        values = loader.construct_document(node) if node else None
+    except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
+        raise SettingError("config file", str(path), one_line(error)) from None
+    if not isinstance(values, dict):
+        raise SettingError("config file", str(path), "must be a mapping of settings")
+    return values
+
+
+def find_repeated_keys(node: yaml.Node | None) -> Iterator[str]:
+    """Yield the keys that occur more than once in a mapping, for all mappings in a YAML document."""
+    waiting = [node]
+    seen = set[int]()
+    while waiting:
+        one = waiting.pop()
+        if not isinstance(one, yaml.CollectionNode) or id(one) in seen:
+            continue
+        seen.add(id(one))
+        if isinstance(one, yaml.MappingNode):
+            names = [(key.tag, key.value) for key, _ in one.value if isinstance(key, yaml.ScalarNode)]
+            yield from (name for (_, name), count in Counter(names).items() if count > 1 and name != "<<")
+        waiting += itertools.chain(*(below if isinstance(below, tuple) else [below] for below in one.value))
+
+
+def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
+    """Parse overrides like `["seeds=[0]", "acid.training.optim.lr=0.05"]` into nested values.
+
+    Raises `SettingError` for an override without `=` or with an invalid value.
+    """
+    merged: Any = OmegaConf.create()
+    for text in overrides:
+        if "=" not in text:
+            raise SettingError("override", text, "must look like key=value, e.g. acid.training.optim.lr=0.05")
+        try:
+            merged = OmegaConf.merge(merged, OmegaConf.from_dotlist([text]))
+        except Exception as error:  # the parser of values raises errors of many types
+            raise SettingError("override", text, one_line(error)) from None
+    return to_plain(merged)
+
+
+def to_plain(values: Any) -> dict[str, Any]:
+    """Convert OmegaConf values to plain ones and resolve references. Raises `SettingError` for a broken reference."""
+    try:
+        resolved = OmegaConf.to_container(values, resolve=True)
+    except OmegaConfBaseException as error:
+        key = str(getattr(error, "full_key", None) or getattr(error, "key", None) or "config")
+        first, *_ = str(error).strip().splitlines()  # the other lines only repeat the key
+        raise SettingError(key, "${...}", first) from None
+    assert isinstance(resolved, dict)
+    return {str(key): value for key, value in resolved.items()}
+
+
+def resolver(scale: Scale) -> Callable[[Mapping[str, Any]], dict[str, Any]]:
+    """Return a function that replaces references like `${scale.acid.workers}` in a mapping by the scale's values."""
+    known = OmegaConf.create({"scale": scale.plain()})
+
+    def by_length(last: re.Match[str]) -> str:
+        return f"${{{last[1]}[{len(OmegaConf.select(known, last[1]) or ()) - 1}]}}"
+
+    @functools.cache
+    def found(text: str) -> Any:
+        return to_plain(DictConfig({"value": LAST.sub(by_length, text)}, parent=known))["value"]
+
+    def own(value: Any) -> Any:
+        if isinstance(value, Mapping):
+            return {str(key): own(entry) for key, entry in value.items()}
+        if isinstance(value, list):
+            return [own(entry) for entry in value]
+        return found(value) if isinstance(value, str) and "${" in value else value
+
+    return lambda entries: {str(key): own(entry) for key, entry in entries.items()}
+
+
+@dataclass(frozen=True)
+class ScaleHead(Settings):
+    """Settings of a scale that apply to all papers."""
+
+    name: str = setting("quick", "name of the scale and of its file", pattern=r"[a-z0-9_]{1,60}")
+    about: str = setting("", "one-line description for captions and reports")
+    seeds: tuple[int, ...] = setting(
+        (0,), "seeds with which every run is repeated", least=0, most=2**63 - 1, nonempty=True
+    )
+    claim_seeds: tuple[int, ...] = setting(
+        (), "seeds of the runs that test claims; empty: the same as `seeds`", least=0, most=2**63 - 1
+    )
+    more_seeds: tuple[int, ...] = setting((), "additional seeds for the claims in `undecided`", least=0, most=2**63 - 1)
+    undecided: tuple[str, ...] = setting((), "claims that `claim_seeds` left undecided, e.g. A7")
+    pilot_seeds: tuple[int, ...] = setting(
+        (), "seeds of the learning-rate sweep; all other runs must have different ones", least=0, most=2**63 - 1
+    )
+    job_minutes: float = setting(
+        30.0, "on a cluster, runs that take less than a tenth of this time share jobs", above=0, most=1e6
+    )
+
+    def check(self) -> None:
+        self.refuse_idle("more_seeds", bool(self.undecided), "claims in undecided")
+        self.refuse_idle("undecided", bool(self.more_seeds), "more_seeds")
+
+    @property
+    def seeds_of_claims(self) -> tuple[int, ...]:
+        """Seeds of every claim's runs; undecided claims have additional ones (`seeds_of`)."""
+        return self.claim_seeds or self.seeds
+
+    def seeds_of(self, claim: str) -> tuple[int, ...]:
+        """Return the seeds of one claim's runs, with the additional ones if the claim is listed in `undecided`."""
+        return self.seeds_of_claims + self.more_seeds * (claim in self.undecided)
+
+
+@dataclass(frozen=True)
+class Scale:
+    """The settings in `configs/scales/<name>.yaml`, and the learning rates chosen for this scale."""
+
+    head: ScaleHead
+    papers: Mapping[str, PaperScale]
+    cells: Mapping[str, Sequence[Cell]]  # cells of the learning-rate sweep, by paper
+    of_0_1_0: bool = False  # a file of release 0.1.0, whose grids may contain settings without effect
+
+    def __getattr__(self, name: str) -> PaperScale:
+        """Return the settings for one paper, e.g. `scale.acid`."""
+        if name in self.__dict__.get("papers", ()):
+            return self.papers[name]
+        raise AttributeError(name)
+
+    @property
+    def name(self) -> str:
+        """The scale's name, e.g. `quick`."""
+        return self.head.name
+
+    @property
+    def about(self) -> str:
+        """One-line description for reports."""
+        return self.head.about
+
+    @property
+    def seeds(self) -> tuple[int, ...]:
+        """Seeds with which every grid point is run."""
+        return self.head.seeds
+
+    @property
+    def unsettled(self) -> str:
+        """Message about learning rates that the sweep has not chosen yet; empty if there are none."""
+        cells = [cell for own in self.cells.values() for cell in own]
+        if not (missing := [cell for cell in cells if cell.choice is None or not cell.choice.settled]):
+            return ""
+        call = f"{paths.PROGRAM} pilot --config scale={self.name}"
+        return f"{len(missing)} of {len(cells)} learning rates of scale {self.name} are not chosen yet: {call}"
+
+    def about_paper(self, paper: str) -> str:
+        """Return the one-line description for reports about one paper."""
+        return self.papers[paper].about or self.about
+
+    def plain(self) -> dict[str, Any]:
+        """Return all values as nested mappings, to which references like `${scale.acid.workers}` refer."""
+        return plain(self.head) | {key: plain(own) for key, own in self.papers.items()}
+
+
+def scale_names() -> list[str]:
+    """Return the names of all scales that have a file."""
+    return sorted(path.stem for path in (CONFIGS / "scales").glob("*.yaml"))
+
+
+def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
+    """Load the scale `name` and apply `overrides`, e.g. `["acid.training.optim.lr=0.05"]`, to its file's values."""
+    path = CONFIGS / "scales" / f"{choose('scale', name, scale_names())}.yaml"
+    written = migrations.renumber_items(read_yaml(path))
+    given: Any = OmegaConf.merge(written, from_dotlist(overrides))
+    if "${scale." in str(written):  # as items.yaml refers to the scale; files of 0.1.0 did so, too
+        given.scale = OmegaConf.merge({key: plain(build(paper.scale, {})) for key, paper in PAPERS.items()}, given)
+    values, idle = migrations.upgrade_scale(to_plain(given), path)
+    values.pop("scale", None)
+    if idle:
+        say(f"scale {name}: these settings have had no effect since 0.2.0: {', '.join(idle)}")
+    choices = paths.current_path(pilot_file(name))
+    chosen = migrations.check_format(read_yaml(choices), choices) if choices.is_file() else {}
+    papers = {}
+    cells = {}
+    for key, paper in PAPERS.items():
+        with inside(key):
+            papers[key] = build(paper.scale, values.pop(key, {}))
+            cells[key] = lr_sweep.list_cells(papers[key], chosen.get(key, {}))
+    return Scale(build(ScaleHead, values | {"name": name}), papers, cells, "format" not in written)
+
+
+def pilot_file(scale: str) -> Path:
+    """Return the path of the file with the learning rates that the sweep chose for a scale."""
+    return CONFIGS / "pilot" / f"{scale}.yaml"
+
+
+@dataclass(frozen=True)
+class Recipe(Settings):
+    """Settings that a paper gives to some of its runs."""
+
+    when: dict[str, Any] = setting(None, "the runs, by their settings; a list has alternatives", empty=dict)
+    use: dict[str, Any] = setting(None, "the settings that they get", empty=dict)
+
+
+def read_recipes(paper: str) -> list[Recipe]:
+    """Return the recipes in `configs/<paper>/recipes.yaml`. Where several fit a run, the later one counts."""
+    known = frozenset().union(*map(dotted, PAPERS[paper].kinds))
+    recipes = []
+    for name, entry in read_yaml(CONFIGS / paper / "recipes.yaml").items():
+        with inside(f"configs/{paper}/recipes.yaml: {name}"):
+            recipes.append(build(Recipe, entry))
+            for key in recipes[-1].when | recipes[-1].use:
+                choose("setting", key, known)
+    return recipes
+
+
+class RunFactory:
+    """Makes the runs of one paper: combines the settings that they share with the points of an item's grid."""
+
+    def __init__(self, paper: Paper, scale: Scale, runtime: Mapping[str, Any]) -> None:
+        self.paper = paper
+        self.scale = scale
+        shared = flatten(read_yaml(CONFIGS / paper.key / "training.yaml"))
+        shared |= flatten(scale.papers[paper.key].training)
+        shared |= {f"runtime.{key}": value for key, value in runtime.items()}
+        known = frozenset().union(*(dotted(kind) for kind in paper.kinds))
+        if scale.of_0_1_0:
+            gone = {
+                key: value
+                for key, value in shared.items()
+                if key not in known and key in migrations.legacy_setting_names(paper.key)
+            }
+            migrations.refuse_removed(paper.kinds[0], gone)
+            shared = {key: value for key, value in shared.items() if key not in gone}
+        shared = {key: migrations.RENAMED.get((key, str(value)), value) for key, value in shared.items()}
+        for key in shared:
+            choose("setting", key, known)
+        self.shared = shared | {"scale": scale.name}
+        self._of_kind: dict[type[Run], dict[str, Any]] = {}
+        self._of_scale = flatten(scale.papers[paper.key].training)
+        self._recipes = read_recipes(paper.key) if scale.papers[paper.key].recipes else ()
+
+    def run(self, point: Mapping[str, Any]) -> Run:
+        """Return the run of one grid point, e.g. `{"workers": 16, "data.partition": "dirichlet"}`.
+
+        Shared settings that have no effect on this run are ignored. In a grid point they are an error, except in a
+        scale of 0.1.0. If the point has no learning rate, or null, the run uses the one that the sweep chose for its
+        method, if there is one.
+        """
+        point = {key: value for key, value in point.items() if (key, value) != ("optim.lr", None)}
+        kind = self.paper.kind_of({**self.shared, **point})
+        if self.scale.of_0_1_0:
+            point, _ = migrations.without_idle(kind, point, ())
+        if kind not in self._of_kind:
+            self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in dotted(kind)}
+        settings = self._of_kind[kind] | self._recipe(kind, self._of_kind[kind] | point) | point
+        run, _ = build_run_dropping_unused(kind, settings, () if self.scale.of_0_1_0 else point)
+        return run if "optim.lr" in point else lr_sweep.with_chosen_rate(run, self.scale.cells[self.paper.key])
+
+    def _recipe(self, kind: type[Run], settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Return what the paper's recipes set for a run with these settings, except what the scale sets itself."""
+        fitting = (recipe for recipe in self._recipes if matches(settings, recipe.when))
+        changes = {key: value for recipe in fitting for key, value in recipe.use.items()}
+        return {key: value for key, value in changes.items() if key in dotted(kind) and key not in self._of_scale}
+
+
+def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
+    """Make a run from settings with dotted names. Raises `SettingError` for one that this kind of run does not have."""
+    migrations.refuse_removed(kind, flat)
+    for key, value in flat.items():
+        if key not in dotted(kind):
+            beside = [name for name in dotted(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
+            near = ", ".join(difflib.get_close_matches(key, beside, n=3, cutoff=0.0))
+            raise SettingError(
+                key, value, f"is no setting of {kind.__name__} ({first_line(kind)}){near and f'; near: {near}'}"
+            )
+    return build(kind, nest(flat))
+
+
+def build_run_dropping_unused(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]) -> tuple[Run, list[str]]:
+    """Make a run as `build_run` does, without the settings that have no effect together with the others.
+
+    Returns the run and the names of the settings that were left out. Those in `typed` are an error instead.
+    """
+    kept = dict(flat)
+    idle = list[str]()
+    while True:
+        try:
+            return build_run(kind, kept), idle
+        except IdleSetting as error:
+            if error.setting in typed or error.setting not in kept:
+                raise
+            del kept[error.setting]
+            idle.append(error.setting)
+
+
+def first_line(kind: type) -> str:
+    """Return the first line of a class's docstring, without its period."""
+    return str(kind.__doc__).splitlines()[0].rstrip(".")
+
+
+def pop_kind(flat: dict[str, Any]) -> type[Run]:
+    """Return the kind of run that settings with dotted names describe, and remove the key `paper` from them."""
+    return PAPERS[choose("paper", flat.pop("paper", None), PAPERS)].kind_of(flat)
+
+
+def run_from(values: Mapping[str, Any]) -> Run:
+    """Make a run from nested or dotted settings, which include the key `paper`."""
+    flat = flatten(values)
+    return build_run(pop_kind(flat), flat)
+
+
+def build_stored_run(values: Mapping[str, Any], changes: Mapping[str, Any], where: Path) -> tuple[Run, list[str]]:
+    """Make a run from the settings file of any release, with `changes` (by dotted name) applied.
+
+    Returns the run and the names of stored settings that were left out because they have no effect on it.
+    """
+    flat = {**flatten(migrations.check_format(values, where)), **changes}
+    kind = pop_kind(flat)
+    flat, gone = migrations.without_idle(kind, flat, changes)
+    run, idle = build_run_dropping_unused(kind, flat, changes)
+    return run, [*gone, *idle]
+
+
+def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str] = ()) -> Run:
+    """Make a run from a settings file, e.g. a record's `config.yaml`.
+
+    Settings that release 0.1.0 accepted but that have no effect on this run are left out, with a message.
+
+    Args:
+        path: the settings file.
+        changes: overrides of its settings, e.g. `["optim.lr=0.1"]`.
+        runtime: how to execute the run, e.g. `["device=cuda"]`. Settings that its kind does not have are ignored.
+    """
+    typed = from_dotlist(changes)
+    run, idle = build_stored_run(to_plain(OmegaConf.merge(read_yaml(path), typed)), flatten(typed), path)
+    if idle:
+        say(f"{path}: ignored, because they have no effect on this run: {', '.join(idle)}")
+    if not (asked := flatten(from_dotlist(runtime))):
+        return run
+    for name in asked:
+        choose("runtime", name, sorted(runtime_names(*PAPERS)))
+    own = {key: value for key, value in asked.items() if key in dotted(type(run.runtime))}
+    return replace(run, runtime=build(type(run.runtime), plain(run.runtime) | nest(own)))
+
+
+def runtime_names(*papers: str) -> set[str]:
+    """Return the names of all runtime settings (how a run is executed) that runs of these papers have."""
+    names = (name for paper in papers for kind in PAPERS[paper].kinds for name in dotted(kind))
+    return {name.removeprefix("runtime.") for name in names if name.startswith("runtime.")}

@@ -1,0 +1,117 @@
+"""Packs all records of a scale into one small file, which is shipped with the scale's figures.
+
+The file `runs.zip`, next to `runs.csv`, contains `runs.jsonl` (settings and summary, one run per line) and
+`histories.parquet` (the histories of all runs). This is enough to draw every figure again. To continue a scale on
+another disk, `restore_records` restores the records as training would have written them.
+"""
+
+from __future__ import annotations
+
+import inspect
+import io
+import json
+import zipfile
+from collections.abc import Container, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+from pyarrow import parquet
+
+from unlocked._utils.atomic import atomically
+from unlocked.errors import DataError, named
+from unlocked.papers.run import Run, Runtime
+from unlocked.planning import config
+from unlocked.store import integrity, record
+from unlocked.store.integrity import unseal_summary
+from unlocked.store.record import HISTORY, Record
+
+FORMAT = 1  # version of the file format, stored in the first line of `runs.jsonl`
+SETTINGS = "runs.jsonl"
+HISTORIES = "histories.parquet"
+PERSONAL = ("data_root", "wandb_entity", "wandb_project")  # runtime settings that would be wrong for anyone else
+
+
+def portable_settings(run: Run) -> dict[str, Any]:
+    """Return a run's settings, with the defaults instead of its `PERSONAL` ones."""
+    settings = run.settings()
+    return settings | {"runtime": settings["runtime"] | {name: getattr(Runtime, name) for name in PERSONAL}}
+
+
+def compress_histories(table: pd.DataFrame) -> bytes:
+    """Return histories as a Parquet file.
+
+    Large pages without dictionaries make it a quarter smaller than the defaults do, because runs repeat values of other
+    runs and each page is compressed separately.
+    """
+    pages = {"use_dictionary": False, "data_page_size": 2**24}
+    if "max_rows_per_page" in inspect.signature(parquet.write_table).parameters:  # old versions of pyarrow lack it
+        pages["max_rows_per_page"] = 2**20
+    return bytes(table.to_parquet(index=False, compression="zstd", compression_level=19, **pages))
+
+
+def pack(records: Iterable[Record], path: Path) -> Path:
+    """Write records into one file and return its path."""
+    lines = [json.dumps({"format": FORMAT})]
+    histories = []
+    for one in records:
+        lines.append(
+            json.dumps({"settings": portable_settings(one.run), "summary": unseal_summary(one.summary)}, sort_keys=True)
+        )
+        histories.append(one.history.assign(run=one.run_id))
+    table = pd.concat(histories) if histories else pd.DataFrame(columns=[*HISTORY, "run"])
+    packed = compress_histories(table.astype({"run": "category", "metric": "category"}))
+
+    def write(whole: Path) -> None:
+        with zipfile.ZipFile(whole, "w") as archive:  # a format that every tool can unpack
+            for name, content in ((SETTINGS, "\n".join(lines).encode()), (HISTORIES, packed)):
+                without_time = zipfile.ZipInfo(name)  # so that the same records give identical bytes
+                archive.writestr(without_time, content, zipfile.ZIP_DEFLATED, compresslevel=9)
+
+    return atomically(path, write)
+
+
+def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
+    """Yield the settings and summary of every run in such a file, or of those in `only`, with its history.
+
+    Raises `DataError` if the file cannot be read.
+    """
+    try:
+        with zipfile.ZipFile(path) as archive:
+            head, *lines = map(json.loads, archive.read(SETTINGS).decode().splitlines())
+            if head["format"] > FORMAT:
+                raise ValueError(f"it has format {head['format']}, of a later version; this one reads up to {FORMAT}")
+            table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
+    except Exception as error:  # a damaged file can raise anything
+        raise DataError(f"{path}: cannot be read ({named(error)})") from None
+    rows = table.groupby("run", observed=True).indices
+    histories = table.drop(columns="run").astype(HISTORY)
+    for line in lines:
+        name = line["summary"]["run_id"]
+        if only is None or name in only:
+            yield line, histories.take(rows[name])
+
+
+def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Record]:
+    """Yield the records of the `wanted` runs that the file contains; none if there is no file.
+
+    Nothing is written: a record's folder is the one that it would have in `results`.
+    """
+    for line, history in read(path, wanted) if wanted and path.is_file() else ():
+        run = wanted[line["summary"]["run_id"]]
+        yield Record(integrity.folder_of(results, run), run, history, line["summary"])
+
+
+def restore_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
+    """Restore the records of the `wanted` runs that are in the file but not in `results`. Returns their ids."""
+    missing = {
+        name: folder for name, run in wanted.items() if not (folder := integrity.folder_of(results, run)).exists()
+    }
+    if not missing or not path.is_file():
+        return []
+    made = []
+    for line, history in read(path, missing):
+        summary = unseal_summary(line["summary"])
+        record.write(missing[summary["run_id"]], config.run_from(line["settings"]), history, summary)
+        made.append(summary["run_id"])
+    return made

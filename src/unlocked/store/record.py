@@ -1,0 +1,238 @@
+"""Run records: the stored results of runs, from which all tables and figures are made.
+
+A record is a folder with `config.yaml`, `history.parquet` and `summary.json` (and `wandb/`, the offline W&B run). It is
+written completely or not at all: during training, the files are in `<run_id>.partial/`, which is renamed when all are
+complete.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+import shutil
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import jsonschema
+import numpy as np
+import pandas as pd
+import yaml
+from omegaconf import DictConfig, OmegaConf
+
+from unlocked._utils.console import say
+from unlocked.errors import DataError
+from unlocked.items.frames import Frames
+from unlocked.papers.run import Run
+from unlocked.planning import config
+from unlocked.planning.migrations import FORMAT, NewerFormatError, check_format
+from unlocked.settings import flatten
+from unlocked.store import integrity, migrations
+
+SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
+HISTORY = {
+    "step": "int64",  # gradients so far, over all workers
+    "epoch": "float64",  # passes over the training set so far, over all workers
+    "virtual_time": "float64",  # in units of the mean gradient duration
+    "wall_time": "float64",  # seconds since the start, over all parts of an interrupted run
+    "metric": "string",
+    "index": "int64",  # worker or block; -1 for metrics of the whole run
+    "value": "float64",
+}
+
+
+@dataclass(frozen=True)
+class Record:
+    """The record of a finished run."""
+
+    folder: Path
+    run: Run
+    history: pd.DataFrame  # tidy, columns as in HISTORY
+    summary: dict[str, Any]
+
+    @property
+    def run_id(self) -> str:
+        """The id of the run."""
+        return str(self.summary["run_id"])
+
+    @property
+    def config(self) -> DictConfig:
+        """The settings in `config.yaml`, untyped as in version 0.1.0. `run` has the same settings with types."""
+        return OmegaConf.create(check_format(config.read_yaml(self.folder / "config.yaml"), self.folder))
+
+    @property
+    def diverged(self) -> bool:
+        """Whether the loss became nan or infinite."""
+        return bool(self.summary["status"] == "diverged")
+
+    def series(self, metric: str, index: int = -1) -> pd.DataFrame:
+        """Return the values of one metric over time, as rows of the history."""
+        rows = self.history
+        metric = migrations.METRICS.get(metric, metric)
+        return rows[(rows["metric"] == metric) & (rows["index"] == index)].reset_index(drop=True)
+
+    def values(self, metric: str) -> pd.Series:
+        """Return the last value of a metric for each index (worker or block)."""
+        rows = self.history[self.history["metric"] == migrations.METRICS.get(metric, metric)]
+        return rows.sort_values("step", kind="stable").groupby("index").tail(1).set_index("index")["value"]
+
+    def row(self) -> dict[str, Any]:
+        """Return the record as one row of a table.
+
+        The columns are the settings by dotted name, the status, final metrics, event counts, cost and provenance.
+        """
+        summary = self.summary
+        made = self.summary["provenance"]
+        return {
+            **flatten(self.run.identity()),
+            "runtime.device": self.run.device,
+            "status": summary["status"],
+            "diverged": self.diverged,
+            **{name: math.nan if value is None else value for name, value in summary["metrics"].items()},
+            **{f"counts.{name}": count for name, count in summary["counts"].items()},
+            "wall_seconds": summary["durations"]["wall_seconds"],
+            "memory_mb": summary["peak_memory_mb"],
+            **{name: made[name] for name in ("commit", "dirty", "code", "threads", "versions", "hardware")},
+            "data_source": made["data"]["source"],
+            "data_checksum": made["data"]["checksum"],
+            "data_copies": made["data"].get("copies", ""),
+        }
+
+
+def to_frames(records: Iterable[Record]) -> Frames:
+    """Combine records into two tables: one row per run, and the histories of all runs."""
+    records = list(records)
+    names = [record.run_id for record in records]
+    runs = pd.DataFrame([record.row() for record in records], index=pd.Index(names, name="run", dtype="str"))
+    histories = [record.history for record in records] or [pd.DataFrame(columns=list(HISTORY)).astype(HISTORY)]
+    history = pd.concat(histories, ignore_index=True)
+    history.insert(0, "run", np.repeat(runs.index, [len(record.history) for record in records]))
+    return Frames(runs, history)
+
+
+def partial_folder(folder: Path) -> Path:
+    """Return the folder that holds a run's files during training."""
+    return folder.with_name(folder.name + ".partial")
+
+
+def summary_backup_path(folder: Path) -> Path:
+    """Return the path of the backup of a run's summary, next to the run's lock file.
+
+    The summary in the record is an output file of Snakemake, which may delete or replace it.
+    """
+    return folder.parent / "locks" / f"{folder.name}.json"
+
+
+def write(folder: Path, run: Run, history: pd.DataFrame, summary: dict[str, Any]) -> None:
+    """Write a record, replacing an older one.
+
+    A killed process never leaves half a record, and a full disk never costs a training: the summary is written last,
+    after all other files are on disk, and the checkpoint is kept until then.
+    """
+    jsonschema.Draft202012Validator(SCHEMA).validate(summary)
+    working = partial_folder(folder)
+    working.mkdir(parents=True, exist_ok=True)
+    settings = {"format": FORMAT} | run.settings()
+    (working / "config.yaml").write_text(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
+    history.astype(HISTORY).to_parquet(working / "history.parquet", index=False)
+    summary = integrity.seal_summary(summary, working)
+    (working / "summary.json.new").write_text(json.dumps(summary, indent=1, sort_keys=True) + "\n")
+    if summary_backup_path(folder).parent.is_dir():
+        shutil.copyfile(working / "summary.json.new", summary_backup_path(folder))
+    integrity.flush(*(working / name for name in (*integrity.FILES, "summary.json.new")))
+    (working / "summary.json.new").replace(working / "summary.json")
+    integrity.flush(working)
+    finish_replacing(folder)
+
+
+def has_lost_its_summary(folder: Path) -> bool:
+    """Return whether a record's summary is missing, or is intact but belongs to other files than the record's."""
+    if not (folder / "summary.json").exists():
+        return True
+    with suppress(ValueError):
+        summary = migrations.read_stored_summary(folder)
+        return summary.get("digest") == integrity.hash_summary(summary) and integrity.find_damage(folder) is not None
+    return False
+
+
+def finish_replacing(folder: Path) -> None:
+    """Move a complete record from its partial folder to its final place. The caller must hold the run's lock.
+
+    This also completes the work of a process that was killed just before this step. And it restores a summary from its
+    backup: if a job is killed after its record was written, Snakemake deletes the summary or puts an older one back.
+    """
+    working = partial_folder(folder)
+    if folder.exists() and summary_backup_path(folder).is_file() and has_lost_its_summary(folder):
+        shutil.copyfile(summary_backup_path(folder), folder / "summary.json")
+        if integrity.find_damage(folder) is None:
+            say(f"{folder.name}: its summary was missing and has been restored; to train the run again, use --forcerun")
+    if (working / "summary.json").is_file() and integrity.find_damage(working) is None:
+        for path in working.glob("checkpoint*"):  # a finished run does not need them
+            path.unlink()
+        if folder.exists():
+            (folder / "summary.json").unlink(missing_ok=True)  # first: without it, the folder is no record
+            shutil.rmtree(folder)
+        working.rename(folder)
+
+
+def load(folder: str | Path) -> Record:
+    """Read a record of any release. Raises `DataError` if it is missing, unfinished or damaged."""
+    folder = migrations.resolve_record_folder(Path(folder))
+    if not (folder / "summary.json").is_file():
+        state = "is unfinished: run the workflow again" if partial_folder(folder).exists() else "does not exist"
+        raise DataError(f"record {folder} {state}")
+    try:
+        if (wrong := integrity.find_damage(folder)) is not None:
+            raise ValueError(wrong)
+        run, history, summary = migrations.read_record(folder)
+        jsonschema.Draft202012Validator(SCHEMA).validate(summary)
+    except NewerFormatError:
+        raise
+    except Exception as error:
+        reason = " ".join(str(getattr(error, "message", error)).split())
+        raise DataError(f"record {folder} is damaged ({reason}): train the run again to replace it") from None
+    return Record(folder, run, history, summary)
+
+
+def is_record(folder: Path) -> bool:
+    named = re.search(r"-[0-9a-f]{8}$", folder.name) and not folder.name.startswith("damaged-")
+    return bool(named) and (migrations.resolve_record_folder(folder) / "summary.json").is_file()
+
+
+def load_readable(folders: Iterable[Path]) -> Iterator[Record]:
+    """Yield the records in these folders. Folders without a record are skipped, damaged records with a message."""
+    for folder in filter(is_record, folders):
+        try:
+            yield load(folder)
+        except DataError as error:
+            say(str(error))
+
+
+def load_all(folder: str | Path) -> pd.DataFrame:
+    """Return a table of all finished records below `folder`.
+
+    It has the columns of `Record.row`, and `run_id` and `folder`. What a summary contains also has a column with its
+    place there, such as `metrics.test_accuracy` and `provenance.commit`, as in version 0.1.0.
+    """
+    records = list(load_readable(sorted(path.parent for path in Path(folder).rglob("summary.json"))))
+    runs = (
+        to_frames(records).runs.rename_axis("run_id").reset_index().assign(folder=[str(one.folder) for one in records])
+    )
+    stored = pd.DataFrame([summary_by_place(one.summary) for one in records])
+    return pd.concat([runs, stored[[name for name in stored if name not in runs]]], axis=1)
+
+
+def summary_by_place(summary: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the single values in a summary by dotted name; metrics also by their names in version 0.1.0."""
+    flat = {name: value for name, value in flatten(summary).items() if not isinstance(value, list)}
+    former = {f"metrics.{old}": f"metrics.{new}" for old, new in migrations.METRICS.items()}
+    return flat | {old: flat[new] for old, new in former.items() if new in flat}
+
+
+def set_damaged_aside(folder: Path) -> None:
+    """Rename a damaged record, so that a new one can take its place. The caller must hold the run's lock."""
+    if folder.exists() and (wrong := integrity.find_damage(folder)) is not None:
+        integrity.set_aside(folder, wrong)

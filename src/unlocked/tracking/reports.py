@@ -1,0 +1,321 @@
+"""Defines what W&B shows of a scale: a report per paper, and saved views of the runs as the project's first pages.
+
+The reports use the same figures, captions, tables and verdicts as the HTML report. Their definitions need no server or
+account and are written as JSON; uploading them, with the runs that they show, is a separate step that needs a key. W&B
+is imported inside functions, so that other commands start quickly.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+from urllib.parse import quote, urlsplit
+
+import pandas as pd
+
+from unlocked._utils.console import say
+from unlocked._utils.units import human_bytes, plural
+from unlocked.analysis import claims
+from unlocked.analysis.printed import SUPPORTED
+from unlocked.errors import DataError, SettingError
+from unlocked.items.output import write_text
+from unlocked.items.table import Table
+from unlocked.papers import PAPERS
+from unlocked.planning.plan import CLAIMS, Item
+from unlocked.report.sources import Sources, show
+from unlocked.store.record import Record
+from unlocked.tracking import logger, summary_run, sync
+
+X_AXIS = {"over_epochs": "epoch", "over_time": "virtual_time", "over_log_time": "virtual_time"}  # by kind of panel
+LOGARITHMIC = ("loss", "distance", "error", "norm")  # metrics with these words in their names get a logarithmic axis
+FIRST = 5  # number of panels in the saved view
+NOT_DIVERGED = "SummaryMetric('status') != 'diverged'"  # filter: as in figures, diverged runs count in no mean
+NOWHERE = {"entity": "", "project": ""}  # destination of definitions that are not uploaded
+
+
+def library() -> ModuleType:
+    """Import `wandb_workspaces.reports.v2`; raises `DataError` with the command that installs it if it is missing."""
+    try:
+        import wandb_workspaces.reports.v2 as reports
+    except ImportError:
+        raise DataError("the W&B reports need a package that is missing: pip install wandb-workspaces") from None
+    return reports
+
+
+def destination(sources: Sources) -> dict[str, str]:
+    """Return the entity and project for uploads, from the settings or W&B's environment variables.
+
+    The entity is an empty string if neither names one.
+    """
+    own = sources.plan.runtime
+    return {
+        key: name or "" for key, name in logger.destination(own.get("wandb_project"), own.get("wandb_entity")).items()
+    }
+
+
+def grouping(item: Item, sources: Sources) -> tuple[list[str], int]:
+    """Return the settings, except the seed, in which an item's runs differ, and how many groups of runs they define."""
+    rows = sources.settings_of(item.runs).astype(str)
+    rows = rows.drop(columns="seed").loc[:, lambda all_: all_.nunique() > 1]
+    return list(rows), max(1, len(rows.drop_duplicates()))
+
+
+def runs_of(item: Item, sources: Sources, *, diverged: bool = False) -> list[Record]:
+    """Return the runs that an item's panels show, or those that they leave out because they `diverged`."""
+    known = (sources.mirrored[name] for name in item.runs if name in sources.mirrored)
+    return [one for one in known if one.diverged == diverged]
+
+
+def logged(runs: Iterable[Record]) -> set[str]:
+    """Return the W&B names of the metrics in the histories of some runs."""
+    pairs = {pair for one in runs for pair in zip(one.history["metric"].tolist(), one.history["index"], strict=True)}
+    return {metric if index < 0 else f"{metric}/{index}" for metric, index in pairs}
+
+
+def panels(item: Item, sources: Sources, groups: int) -> list[Any]:
+    """Return one panel for each metric of an item, with mean and range over seeds for every group of runs.
+
+    Panels that would be empty are left out. If all runs are complete, such a metric raises `SettingError`.
+    """
+    runs = runs_of(item, sources)
+    over_time = logged(runs)
+    final = over_time.union(*(one.summary["metrics"] for one in runs))
+    complete = sum(not one.history.empty for one in runs) == len(item.runs)
+    drawn: list[Any] = []
+    for kind, metric in ((kind, metric) for kind, own in item.config.panels.items() for metric in own):
+        if metric in (final if kind == "final" else over_time):
+            drawn.append(panel(kind, metric, len(drawn), groups))
+        elif complete:
+            where = f"configs/{item.paper}/items.yaml: {item.id}.panels"
+            raise SettingError(where, metric, "is a metric that no run of the item logs")
+    return drawn
+
+
+def panel(kind: str, metric: str, place: int, groups: int) -> Any:
+    """Return a plot over time, or a bar plot of final values, at position `place` in a grid with two columns."""
+    reports = library()
+    title = metric.replace("_", " ")
+    x = X_AXIS.get(kind, "")
+    common = {"groupby_aggfunc": "mean", "groupby_rangefunc": "minmax", "max_runs_to_show": groups}
+    common["layout"] = reports.Layout(x=12 * (place % 2), y=7 * (place // 2), w=12, h=7)
+    if kind == "final":
+        return reports.BarPlot(title=f"final {title}", metrics=[metric], **common)
+    logs = {"log_x": kind == "over_log_time", "log_y": any(word in metric for word in LOGARITHMIC)}
+    return reports.LinePlot(title=title, x=x, y=[metric], title_x=x.replace("_", " "), **common, **logs)
+
+
+def tagged(*tags: str) -> str:
+    """Return a filter for runs that have all of these tags."""
+    return " and ".join(f"Tags() in ['{logger.fit_tag(tag)}']" for tag in tags)
+
+
+def pictures(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
+    """Return a panel with figures, which are images of the scale's summary run."""
+    reports = library()
+    own = tagged("summary", f"scale:{sources.plan.scale.name}")
+    layout = reports.Layout(x=0, y=0, w=24, h=12)
+    return reports.PanelGrid(
+        runsets=[reports.Runset(**to, name="summary", filters=own)],
+        panels=[reports.MediaBrowser(media_keys=names, num_columns=1, layout=layout)],
+    )
+
+
+def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
+    """Return the panels of an item, which plot the runs that have the tags of this item and of the scale."""
+    reports = library()
+    (keys, groups) = grouping(item, sources)
+    runs = reports.Runset(
+        **to,
+        name=item.name,
+        filters=tagged(f"item:{item.name}", f"scale:{sources.plan.scale.name}") + f" and {NOT_DIVERGED}",
+        order=[reports.OrderBy("Name", ascending=True)],
+        groupby=[f"config.{key}" for key in keys],
+    )
+    return reports.PanelGrid(runsets=[runs], panels=panels(item, sources, groups))
+
+
+def caveats(item: Item, sources: Sources) -> list[str]:
+    """Return sentences on the runs that an item's panels leave out, or show differently from its figure or table."""
+    marks = Counter(sync.mark(one, sources) for one in runs_of(item, sources))
+    said = [
+        f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
+        for mark, note in logger.NOTES.items()
+        if marks[mark]
+    ]
+    if lost := len(runs_of(item, sources, diverged=True)):
+        said.append(f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status.")
+    return said
+
+
+def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
+    """Return an item's section: title, picture or table, caption, curves, and the command that rebuilds it."""
+    reports = library()
+    shown = show(item, sources)
+    if not shown["built"]:
+        seen = reports.MarkdownBlock(text="*Not built.*")
+    elif shown["table"]:
+        seen = reports.MarkdownBlock(text=shown["table"].markdown())
+    else:
+        seen = pictures([item.name], sources, to)
+    blocks = [reports.H2(shown["title"]), seen, reports.P(shown["caption"])]
+    if runs_of(item, sources) and (grid := curves(item, sources, to)).panels:
+        blocks += [grid, *map(reports.P, caveats(item, sources))]
+    return [*blocks, reports.MarkdownBlock(text=f"Rebuild: `{shown['command']}`")]
+
+
+def finding(judged: pd.DataFrame) -> str:
+    """Return how many of a paper's claims are supported, and a table with the part that decided each claim."""
+    rows = [
+        (f"{part['id']}: {claims.statement(part)}", f"{part['statistic']}: {part['interval']}", part["claim_verdict"])
+        for part in map(claims.deciding_part, claims.by_claim(judged))
+    ]
+    theirs = judged[judged["kind"] == "published"].drop_duplicates("id")["claim_verdict"]
+    table = Table.of_texts(pd.DataFrame(rows, columns=["claim", "measured [95 % interval]", "verdict"]))
+    count = f"{(theirs == SUPPORTED).sum()} of the paper's {len(theirs)} claims"
+    return f"**{count} are supported.**\n\n{table.markdown()}"
+
+
+def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
+    """Return the reports, keyed by paper. Without a destination, this needs no server."""
+    reports = library()
+    scale = sources.plan.scale
+    made = {}
+    judged = claims.read(sources.verdicts)
+    effects = [item.name for item in sources.items(CLAIMS) if show(item, sources)["picture"]]
+    for key, paper in PAPERS.items():
+        own = judged[judged["paper"] == key]
+        blocks = [
+            reports.H1("Claims"),
+            reports.MarkdownBlock(text=f"Not built: `{sources.command(CLAIMS)}`" if own.empty else finding(own)),
+            *([pictures(effects, sources, to)] if effects else []),
+            reports.TableOfContents(),
+            reports.H1("Tables and figures"),
+            *(block for item in sources.items(key) for block in section(item, sources, to)),
+            reports.H1("Claims in detail"),
+            *([] if own.empty else [reports.MarkdownBlock(text=claims.as_table(own).markdown())]),
+        ]
+        title = f"{paper.short}, reproduced at the {scale.name} scale"
+        about = f"{paper.title} ({paper.venue}). {scale.about_paper(key)}"
+        made[key] = reports.Report(**to, title=title, description=about, blocks=blocks, width="fixed")
+    return made
+
+
+def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[str], to: dict[str, str]) -> Any:
+    """Return a saved view with the panels `drawn`, of the runs that have curves, did not diverge and pass `filters`.
+
+    Runs are grouped `by` these columns. W&B finds the view again by its `key`.
+    """
+    import wandb_workspaces.workspaces as workspaces
+
+    runs = workspaces.RunsetSettings(
+        filters=f"{filters} and Tags() not in ['{logger.NO_HISTORY}'] and {NOT_DIVERGED}",
+        groupby=[*map(workspaces.Metric, by)],
+    )
+    section = workspaces.Section(name="Mean and range over seeds", panels=drawn, is_open=True, pinned=True)
+    settings = workspaces.WorkspaceSettings(x_axis="epoch")
+    view = workspaces.Workspace(**to, name=title, sections=[section], settings=settings, runset_settings=runs)
+    view._internal_name = f"nw-unlocked{key.replace('_', '')}-v"
+    return view
+
+
+def first_screen(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
+    """Return a saved view of the scale's runs: the metrics that most figures use, with mean and range over seeds."""
+    scale = sources.plan.scale.name
+    items = sources.plan.items.values()
+    plotted = Counter(metric for item in items for own in item.config.panels.values() for metric in own)
+    drawn = [panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))]
+    return saved_view(scale, f"Runs, {scale} scale", drawn, tagged(f"scale:{scale}"), ["JobType", "Group"], to)
+
+
+def views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
+    """Yield the saved views that have curves: one for each item with the setting `view`, then that of all runs."""
+    scale = sources.plan.scale.name
+    for item in (item for paper in PAPERS for item in sources.items(paper) if item.config.view):
+        known = logged(runs_of(item, sources))
+        if metrics := [metric for metric in item.config.view if metric in known]:
+            _, groups = grouping(item, sources)
+            drawn = [panel("over_epochs", metric, place, groups) for place, metric in enumerate(metrics)]
+            own = tagged(f"item:{item.name}", f"scale:{scale}")
+            title = f"{PAPERS[item.paper].short}, {scale} scale: {item.config.title}"
+            yield saved_view(scale + item.name, title, drawn, own, ["Group"], to)
+    if has_curves(sources):
+        yield first_screen(sources, to)
+
+
+def has_curves(sources: Sources) -> bool:
+    return bool(sources.finished or sources.retrained)
+
+
+def write(sources: Sources) -> list[Path]:
+    """Write the definitions of the reports as JSON, in the format of W&B's server; returns the paths of the files."""
+    if not has_curves(sources):
+        say(f"{sources.plan.scale.name}: there are no runs with their histories, so the reports have no curves")
+    paths = []
+    for paper, definition in definitions(sources).items():
+        path = sources.results / sources.plan.scale.name / f"wandb_report_{paper}.json"
+        text = definition._to_model().model_dump_json(by_alias=True, exclude_none=True, indent=1)  # like `save`
+        paths.append(write_text(path, f"{text}\n"))
+    return paths
+
+
+def listing(sources: Sources, to: dict[str, str]) -> str:
+    """Return a text that lists what an upload would send, and where to."""
+    known = sources.mirrored.values()
+    made = definitions(sources)
+    folders = sync.list_pending(known)
+    size = sum(path.stat().st_size for folder in folders for path in folder.glob("*.wandb"))
+    where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
+    lines = [f"to {where}: {plural(len(folders), 'offline run')} ({human_bytes(size)}), {plural(len(made), 'report')}"]
+    lines += [f"  run {one.folder.name}" for one in folders.values()]
+    if missing := sum(not sync.list_run_folders(one) for one in known):
+        lines.append(f"  {plural(missing, 'run')} more, created from the records")
+    return "\n".join([*lines, *(f"  report {definition.title!r}" for definition in made.values())])
+
+
+def upload(sources: Sources) -> list[str]:
+    """Upload runs, summary, views and reports; returns the addresses of the last two, none without server or key."""
+    if not logger.is_reachable():
+        return []
+    import wandb
+
+    to = destination(sources)
+    if not (entity := to["entity"] or wandb.Api().default_entity):
+        raise DataError("the key has no default entity: name one, --runtime wandb_entity=TEAM")
+    to["entity"] = str(entity)
+    sync.forget_other_projects(sources, to)
+    print(f"uploading {listing(sources, to).splitlines()[0]}", flush=True)
+    sync.upload(sources, to)
+    summary_run.send(sources, to)
+    reports = [in_place(definition, to).save() for definition in definitions(sources, to).values()]
+    saved = [*(renewed(view).save() for view in views(sources, to)), *reports]
+    return [_address(one.url, to, wandb.setup().settings.app_url) for one in saved]
+
+
+def _address(url: str, to: dict[str, str], pages: str) -> str:
+    """Return the address of a view or report below that of W&B's `pages`, whose path `wandb_workspaces` leaves out."""
+    project = f"/{to['entity']}/{to['project']}"
+    parts = urlsplit(url)
+    below = parts.path.removeprefix(urlsplit(pages).path.rstrip("/") + project).removeprefix(project)
+    return pages.rstrip("/") + quote(project + below, safe="/=,") + f"?{parts.query}" * bool(parts.query)
+
+
+def in_place(definition: Any, to: dict[str, str]) -> Any:
+    """Give a report the id of the project's report with the same title, if there is one, so that saving replaces it."""
+    import wandb
+
+    for known in wandb.Api().reports(f"{to['entity']}/{to['project']}"):  # the summary run has created the project
+        definition.id = known.id if known.display_name == definition.title else definition.id
+    return definition
+
+
+def renewed(view: Any) -> Any:
+    """Give a view the id of the project's view with the same name, if there is one, so that saving replaces it."""
+    from wandb_workspaces.workspaces.internal import View
+
+    with suppress(ValueError):
+        view._internal_id = View.from_name(view.entity, view.project, view._internal_name).id
+    return view

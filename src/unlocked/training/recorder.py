@@ -1,0 +1,134 @@
+"""Records the measurements of a run, and catches the signals that stop it.
+
+`Recorder.log` passes each measurement to the record, to W&B and to the terminal. `Stop` turns signals into a flag.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import resource
+import signal
+import sys
+import time
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from types import FrameType
+from typing import TYPE_CHECKING, Any
+
+import pandas as pd
+import torch
+
+from unlocked.papers.base import Measurement
+from unlocked.papers.run import Run
+from unlocked.store import provenance, record
+from unlocked.tracking.logger import Mirror
+
+if TYPE_CHECKING:
+    from unlocked.vision.data import Dataset
+
+PEAK = Path("/proc/self/clear_refs")  # Linux: writing 5 sets the peak to the present resident memory
+NO_DATA = {"name": "none", "source": "drawn from the run's seed", "checksum": "none", "copies": ""}
+
+
+class Stop:
+    """Turns SIGTERM and SIGINT into a flag.
+
+    A training checks it between steps, so that it can save a checkpoint before it stops.
+    """
+
+    requested: int | None = None
+
+    def __enter__(self) -> Stop:
+        self._before = {number: signal.signal(number, self._request) for number in (signal.SIGTERM, signal.SIGINT)}
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        for number, handler in self._before.items():
+            signal.signal(number, handler)
+
+    def _request(self, number: int, frame: FrameType | None) -> None:
+        if self.requested is not None:  # second request: stop without waiting for the checkpoint
+            raise KeyboardInterrupt
+        self.requested = number
+
+
+class Recorder:
+    """Collects the history of a run, copies it to W&B, and writes the record at the end."""
+
+    def __init__(self, folder: Path, run: Run, items: Iterable[str] = (), stop: Stop | None = None) -> None:
+        self.folder = folder
+        self.run = run
+        self.stop = stop
+        self.code = run.code
+        self.rows: list[dict[str, Any]] = []
+        self.started = time.perf_counter()
+        self.resumed = 0
+        self.total = run.estimate().gradients
+        forget_peak_memory(run.device)
+        record.partial_folder(folder).mkdir(parents=True, exist_ok=True)
+        self._mirror = Mirror(run, folder, items)
+
+    @property
+    def seconds(self) -> float:
+        """Seconds spent on this run, including the time before an interruption."""
+        return time.perf_counter() - self.started
+
+    def log(self, measured: Measurement) -> None:
+        """Record an evaluation. Metrics of single workers or blocks are sequences in the order of their index."""
+        at = {name: getattr(measured, name) for name in ("step", "epoch", "virtual_time")} | {"wall_time": self.seconds}
+        rows: list[dict[str, Any]] = []
+        for metric, value in measured.metrics.items():
+            values = [(-1, value)] if isinstance(value, (int, float)) else enumerate(value)
+            rows += [at | {"metric": metric, "index": index, "value": float(one)} for index, one in values]
+        self.rows += rows
+        self._mirror.send(self.rows, self.resumed > 0)
+        text = " ".join(f"{row['metric']}={row['value']:.4g}" for row in rows if row["index"] < 0)
+        print(f"{self.folder.name} {measured.step}/{self.total} {text}", flush=True)
+
+    def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
+        """Write the record and close the W&B run."""
+        last = {row["metric"]: row["value"] for row in self.rows if row["index"] < 0}
+        summary: dict[str, Any] = {
+            "run_id": self.folder.name,
+            "config_hash": self.run.hash,
+            "status": status,
+            "metrics": {name: value if math.isfinite(value) else None for name, value in last.items()},
+            "counts": dict(counts),
+            "durations": {"wall_seconds": round(self.seconds, 3)},
+            "peak_memory_mb": peak_memory_mb(self.run.device),
+            "provenance": {
+                **provenance.describe_process(),
+                "threads": self.run.runtime.threads,
+                "seed": self.run.seed,
+                "code": self.code,
+                "data": {name: getattr(data, name) for name in NO_DATA} if data else NO_DATA,
+                "resumed": self.resumed,
+            },
+        } | ({"reason": reason} if reason else {})
+        record.write(self.folder, self.run, pd.DataFrame(self.rows, columns=list(record.HISTORY)), summary)
+        self._mirror.send(self.rows, self.resumed > 0)  # needed if a resumed run diverges before its next evaluation
+        self.close(0, {"status": status, **summary["metrics"]})
+
+    def close(self, exit_code: int, final: Mapping[str, Any]) -> None:
+        """Close the W&B run. An unfinished run continues from its checkpoint in a later call."""
+        self._mirror.close(exit_code, final)
+
+
+def forget_peak_memory(device: str) -> None:
+    """Reset the measured peak memory, because a process can train several runs.
+
+    The peak of resident memory can only be reset on Linux.
+    """
+    with contextlib.suppress(OSError):
+        PEAK.write_text("5")
+    if device.startswith("cuda") and torch.cuda.is_initialized():  # else there is no peak, and torch raises an error
+        torch.cuda.reset_peak_memory_stats(device)
+
+
+def peak_memory_mb(device: str) -> float:
+    """Return the peak resident memory of this process in MiB, plus the peak allocation on the GPU if one is used."""
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (2**20 if sys.platform == "darwin" else 2**10)
+    if device.startswith("cuda"):
+        peak += torch.cuda.max_memory_allocated(device) / 2**20
+    return round(peak, 1)

@@ -1,0 +1,211 @@
+"""Trains runs and writes their records. Each run is trained by one process at a time.
+
+If only Snakemake is killed, its training processes continue, and the next call wants the same runs. It waits until they
+are done, or takes over if they are dead. The lock belongs to the kernel (`flock`): it ends with its process, although
+the lock file remains. One process can train several runs.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import os
+import pkgutil
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import torch
+
+from unlocked import launcher
+from unlocked._utils.console import say
+from unlocked._utils.units import human_time
+from unlocked.errors import Interrupted, SettingError, storage_error
+from unlocked.papers.base import Training
+from unlocked.papers.run import Data, Run
+from unlocked.planning import gpus, resources
+from unlocked.seeding import deterministic_kernels
+from unlocked.store import integrity, provenance, record
+from unlocked.store.integrity import folder_of, try_lock
+from unlocked.store.migrations import resolve_record_folder
+from unlocked.tracking.logger import mode_of, share_wandb
+from unlocked.training import allocator, checkpoint, loop
+from unlocked.training.recorder import Recorder, Stop
+from unlocked.vision import data as vision_data
+from unlocked.vision.data import Dataset
+
+SHARED: dict[tuple[tuple[str, Any], ...], Dataset | None] = {}  # data sets loaded before forking, by `data_key`
+
+
+def data_key(run: Run) -> tuple[tuple[str, Any], ...]:
+    """Return the arguments of `vision.data.load` for a run; empty if the run reads no data."""
+    if (data := run.data_set) is None:
+        return ()
+    runtime = run.runtime
+    wanted = {field.name: getattr(data, field.name) for field in dataclasses.fields(Data)}
+    wanted |= {"size": data.shape["size"]}  # the network's input size; the stored images may be smaller
+    wanted |= {"root": runtime.data_root, "device": runtime.device, "verify": runtime.verify_data}
+    wanted |= {"threads": max(2, runtime.threads)}  # with two, one decodes while the other waits for a file
+    return tuple(wanted.items())
+
+
+def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset | None:
+    return SHARED[key] if key in SHARED else vision_data.load(**dict(key)) if key else None
+
+
+def preload(run: Run) -> None:
+    """Load what a run and similar ones need, so that forks of this process inherit it."""
+    _ = pkgutil.resolve_name(run.trainer), run.code, provenance.describe_process()
+    if mode_of(run.runtime) != "disabled":
+        share_wandb()
+    if (key := data_key(run)) not in SHARED:
+        SHARED[key] = load_data(key)
+
+
+def build_training(run: Run, data: Dataset | None) -> Training:
+    training: Training = pkgutil.resolve_name(run.trainer)(run, data)
+    return training
+
+
+def check_machine(run: Run) -> None:
+    """Raise `SettingError` if this machine cannot train a run, before anything is trained.
+
+    The GPUs that it uses must work. Unless `runtime.force` is set, threads, memory and time are checked, too.
+    """
+    processes = 1 if launcher.set_rank_variables() else run.processes
+    if run.device != "cpu":
+        gpus.refuse_unusable(run, processes)
+    if not run.runtime.force:
+        resources.refuse_excess(run, processes)
+
+
+@contextmanager
+def explain_storage_errors(folder: Path) -> Iterator[None]:
+    """Convert a failed write into a `StorageError` that names the results folder."""
+    try:
+        yield
+    except (OSError, RuntimeError) as error:
+        if (failure := storage_error(error, folder.parent)) is None:
+            raise
+        with suppress(OSError):  # incomplete; the previous checkpoint is intact, and the log needs the space
+            (record.partial_folder(folder) / "checkpoint.new").unlink(missing_ok=True)
+        raise failure from error
+
+
+@contextmanager
+def lock(folder: Path, stop: Stop | None) -> Iterator[None]:
+    """Hold the lock of a run, identified by its folder. If another process has it, print one line and wait.
+
+    Raises `Interrupted` if this process is asked to stop while it waits.
+    """
+    path = folder.parent / "locks" / folder.name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a+b", buffering=0) as file:
+        told = False
+        while (mine := try_lock(file)) is False:
+            if stop is not None and stop.requested is not None:
+                raise Interrupted(stop.requested)
+            if not told:
+                holder = os.pread(file.fileno(), 200, 0).decode(errors="replace") or "another process"
+                say(f"{path.name} is being trained by {holder}: waiting for it")
+            told = True
+            time.sleep(0.2)
+        if mine is None:
+            say(f"{path.parent} has no file locks: do not start a second workflow on these results")
+        with suppress(OSError):  # on a full disk, waiting processes cannot name the holder
+            file.truncate(0)
+            file.write(f"process {os.getpid()} on {os.uname().nodename}".encode())
+        yield
+
+
+def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str], stop: Stop | None) -> bool:
+    """Train one run and return True, or return False if its record is already valid.
+
+    Another process may have trained the run while this one waited for the lock.
+    """
+    folder = folder_of(results, run)
+    with explain_storage_errors(folder), lock(folder, stop):
+        with suppress(OSError):
+            folder.rmdir()  # Snakemake creates an empty folder before the job
+        record.finish_replacing(folder)
+        if integrity.is_valid(folder, run):
+            return False
+        if (older := resolve_record_folder(folder)) != folder:
+            say(f"{run.id} is trained again: today's code gives other results than 0.1.0, which wrote {older}")
+        record.set_damaged_aside(folder)
+        if (seconds := run.estimate().seconds) > 60:
+            print(f"{run.id} takes about {human_time(seconds)}", flush=True)
+        torch.set_num_threads(run.runtime.threads)
+        deterministic_kernels()
+        torch.utils.deterministic.fill_uninitialized_memory = False  # a pass over each new tensor, which nothing reads
+        allocator.release_freed_memory()
+        training = build_training(run, data)
+        recorder = Recorder(folder, run, items, stop)
+        try:
+            while not train_to_end(training, recorder, data):
+                training = build_training(run, data)
+        except BaseException:
+            recorder.close(1, {})
+            raise
+    return True
+
+
+def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -> bool:
+    """Train to the end. Returns False if the checkpoint was unusable, so that a new `Training` object is needed."""
+    try:
+        loop.run_loop(training, recorder, data)
+    except checkpoint.UnusableCheckpoint:
+        return False
+    finally:
+        if close := getattr(training, "close", None):  # only trainings with several processes have it
+            close()
+    return True
+
+
+def train(
+    runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[str]] | None = None, again: bool = False
+) -> list[str]:
+    """Train all `runs` that have no valid record, or all of them with `again`. Returns the ids of the runs trained.
+
+    `items` maps run ids to the names of the figures and tables that need the run, which become tags in W&B. If torchrun
+    or Slurm started this process, rank 0 trains, and the other ranks provide workers for its runs, one run after the
+    other.
+    """
+    runs = [run.with_local_data() for run in runs]
+    where = launcher.set_rank_variables()
+    for run in runs if again and not (where and where.rank) else ():
+        integrity.override_validity(folder_of(results, run), "")
+        record.summary_backup_path(folder_of(results, run)).unlink(missing_ok=True)
+    if where is None:
+        return train_here(runs, results, items or {})
+    for run in runs:
+        if run.launcher is None:
+            raise SettingError("run", run.id, "computes in one process: start it without torchrun or srun")
+    engine: Any = pkgutil.resolve_name(runs[0].launcher or "")
+    if where.rank:
+        by_id = {run.id: run for run in runs}
+        engine.follow(where, lambda name: (by_id[name], load_data(data_key(by_id[name]))))
+        return []
+    with engine.together(where, runs[0].runtime):
+        return train_here(runs, results, items or {})
+
+
+def train_here(runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[str]]) -> list[str]:
+    """Train runs in this process.
+
+    All devices and data sets are checked before the first training. Only one data set is in memory at a time.
+    """
+    waiting = list({run.id: run for run in runs if not integrity.is_valid(folder_of(results, run), run)}.values())
+    for run in waiting:
+        run.check()  # against the images found on this machine
+        check_machine(run)
+    keys = list(dict.fromkeys(map(data_key, waiting)))
+    load = functools.lru_cache(maxsize=1)(load_data)
+    for key in reversed(keys):  # in reverse, so that the first data set to be used stays loaded
+        load(key)
+    waiting.sort(key=lambda run: keys.index(data_key(run)))
+    with Stop() as stop:
+        wanted = ((run, load(data_key(run)), items.get(run.id, ())) for run in waiting)
+        return [run.id for run, data, tags in wanted if train_one(run, results, data, tags, stop)]

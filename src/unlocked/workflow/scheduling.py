@@ -1,0 +1,151 @@
+"""Decides which runs a Snakemake call has to train.
+
+Snakemake only compares modification times; here a run is trained if its record is missing, damaged, or was made with
+other settings or code. So records can be copied, whatever their modification times. This module is imported at every
+start of Snakemake, so it must not import torch or pandas.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+import os
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+from unlocked.errors import choose
+from unlocked.papers.run import Run
+from unlocked.planning.plan import Item, Plan
+from unlocked.store import integrity
+from unlocked.store.migrations import resolve_record_folder
+from unlocked.workflow import fork_server
+
+AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
+EVERY = "*"  # value of that variable for all runs
+RULES = "train", "train_processes"
+
+
+def is_newer_than_items(records: Iterable[str], files: Iterable[str]) -> bool:
+    """Return whether a record is newer than the files drawn from it.
+
+    Uses the time at which the record was copied here (ctime), because copies can keep old modification times.
+    """
+    drawn = min((os.stat(path).st_mtime for path in files if os.path.exists(path)), default=math.inf)
+    return any(os.stat(path).st_ctime > drawn for path in records)
+
+
+class Call:
+    """One call of Snakemake: which runs and items it makes again, and how its training jobs run.
+
+    `workflow` is Snakemake's object of this name, `options` are the command-line options of all training jobs.
+    """
+
+    def __init__(self, plan: Plan, results: Path, options: str, workflow: Any) -> None:
+        self.plan = plan
+        self.results = results
+        self.options = options
+        self.workflow = workflow
+        self.rules = {
+            *map(workflow.modifier.modify_rulename, RULES)
+        }  # a workflow that imports this one can rename them
+        on_cpu = plan.runtime.get("device", "cpu") == "cpu"
+        self.forks = on_cpu and plan.runtime.get("threads", 1) == 1  # whether jobs are forks of the preloaded process
+        self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), plan.runs[name]))
+        self.listen = functools.cache(lambda: fork_server.listen(plan))
+        self.start_early = functools.cache(self._start_early)
+        self.forced = functools.cache(self._forced)
+        if not workflow.is_main_process:  # in a cluster job, whose runs share one preloaded process
+            self.listen()
+        elif not on_cpu and workflow.local_exec and "gpu" not in workflow.global_resources:
+            workflow.register_resource("gpu", 1)  # one training at a time; `--resources gpu=N` allows more
+
+    def folder(self, name: str) -> Path:
+        """Return the folder of a run's record."""
+        return integrity.folder_of(self.results, self.plan.runs[name])
+
+    def summaries(self, runs: Iterable[str]) -> list[str]:
+        """Return the `summary.json` paths of runs, the files by which Snakemake tracks records."""
+        return [self._summary(self.folder(name)) for name in runs]
+
+    def _summary(self, folder: Path) -> str:
+        """Return the path of a record's summary.
+
+        Release 0.1.0 named the folders of records differently. The path of such a record contains `/./`, so that it
+        matches no rule's output and Snakemake does not try to make it.
+        """
+        if (place := resolve_record_folder(folder)) != folder and self.is_valid(folder.name):
+            return f"{place.parent}/./{place.name}/summary.json"
+        return str(folder / "summary.json")
+
+    def needs_of_run(self, name: str) -> list[str]:
+        """Return the input files of a run's training job: the description of its data set, if it uses one.
+
+        Snakemake calls this while it plans, so a run without a valid record is also marked here to be trained. With
+        `--touch` its record is accepted instead, as made by the current code. Raises `SettingError` if the plan has no
+        such run.
+        """
+        data = (self.plan.runs.get(name) or self.plan.runs[choose("run", name, self.plan.runs)]).data_set
+        if self.workflow.is_main_process and not self.is_valid(name):
+            self._make_again(self.summaries([name]))
+            self.start_early()
+            if self.workflow.touch and not self.workflow.dryrun:
+                integrity.override_validity(self.folder(name), self.plan.runs[name].code)
+        return [str(self.results / "data" / f"{data.name}.json")] if data else []
+
+    def needs_of_item(self, item: Item, files: Iterable[str]) -> Callable[[Any], list[str]]:
+        """Return the function by which Snakemake gets an item's input files: the records that the item reads.
+
+        The function also marks the item to be drawn again if a record is missing, invalid or newer than the item's
+        `files`. With `reuse=shipped`, every item is drawn again and needs no records.
+        """
+
+        def needs(_: object) -> list[str]:
+            if self.plan.only_shipped:
+                self._make_again(files)
+                return []
+            read = self.summaries(item.runs)
+            if self.workflow.is_main_process and (
+                not all(map(self.is_valid, item.runs)) or is_newer_than_items(read, files)
+            ):
+                self._make_again(files)
+            return read
+
+        return needs
+
+    def _make_again(self, files: Iterable[str]) -> None:
+        """Mark existing files to be made again, as `--forcerun` does."""
+        self.workflow.dag.forcefiles.update(filter(os.path.exists, files))
+
+    def _start_early(self) -> None:
+        """Start loading torch while Snakemake is still planning, if it will train on this machine."""
+        workflow = self.workflow
+        acts = workflow.executor_plugin is not None and not workflow.dryrun and not workflow.touch
+        if acts and workflow.local_exec and self.forks:
+            self.listen()
+            fork_server.wake()
+
+    def begin(self) -> dict[str, Run]:
+        """Return the runs that will be trained; called before the first job."""
+        self.listen()
+        jobs = [] if self.workflow.touch else self.workflow.dag.needrun_jobs()
+        return {job.wildcards.run: self.plan.runs[job.wildcards.run] for job in jobs if job.rule.name in self.rules}
+
+    def _forced(self) -> list[str]:
+        """Return the runs that options like `--forcerun` name, or `[EVERY]` for all runs.
+
+        The main process stores them in the environment, through which jobs on other machines get them.
+        """
+        if self.workflow.is_main_process:
+            asked = self.workflow.dag_settings
+            names = {*asked.forcerun, *(asked.targets if asked.forcetargets else ())}
+            every = asked.forceall or not self.rules.isdisjoint(names)
+            os.environ[AGAIN] = EVERY if every else " ".join(Path(name).parent.name for name in names)
+        return os.environ.get(AGAIN, "").split()
+
+    def options_of(self, name: str) -> str:
+        """Return the command-line options of a run's training job."""
+        again = not {name, EVERY}.isdisjoint(self.forced())
+        is_here = self.workflow.is_main_process and self.workflow.local_exec
+        alone = not self.forks or (self.plan.runs[name].processes > 1 and not is_here)
+        return self.options + " --again" * again + " --alone" * alone

@@ -1,0 +1,163 @@
+"""Tests that files written by earlier releases can be read and used. `tests/stored` has examples of them."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+import yaml
+
+from unlocked import record as public
+from unlocked.analysis import claims
+from unlocked.errors import DataError
+from unlocked.fingerprint import history
+from unlocked.planning import config, migrations
+from unlocked.planning.plan import Plan
+from unlocked.report import sources
+from unlocked.settings import flatten, nest
+from unlocked.store import integrity, record
+from unlocked.store.migrations import read_stored_summary
+from unlocked.training import runner
+
+STORED = Path(__file__).parents[1] / "stored"
+FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
+
+
+@pytest.fixture(autouse=True)
+def code(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Treat today's code as equivalent to commit `formats.LATER`, which records of 0.1.0 are compared with."""
+    monkeypatch.setattr(history, "gives_same_results", lambda made, run: made["commit"] == migrations.LATER)
+
+
+@pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: f"{folder.parts[-5]}-{folder.name}")
+def test_records_open(folder: Path) -> None:
+    """A stored record is read with settings, history and summary; it is found by the run's current id, and is valid."""
+    one = public.load(folder)
+    assert len(one.history) > 5
+    assert {"train_loss", "consensus_distance_auxiliary", "parameters/blocks"} & {
+        *one.history["metric"]
+    } or one.diverged
+    assert one.config.paper == one.run.paper
+    assert one.run_id == one.run.id
+    home = integrity.folder_of(folder.parents[2], one.run)
+    assert record.load(home).summary == one.summary
+    assert integrity.matches_run(home, one.run)
+
+
+def test_nothing_is_trained_again(tmp_path: Path) -> None:
+    """Results of 0.1.0 are used as they are: no run is trained and no file is changed."""
+    results = shutil.copytree(STORED / "0.1.0" / "results", tmp_path / "results")
+    before = {path: path.read_bytes() for path in results.rglob("*") if path.is_file()}
+    runs = [record.load(path).run for path in FOLDERS if "0.1.0" in path.parts]
+    assert runner.train(runs, results) == []
+    assert {path: path.read_bytes() for path in results.rglob("*") if path.is_file()} == before
+    table = public.load_all(results)
+    assert set(table["run_id"]) == {run.id for run in runs}
+
+
+def test_a_run_with_any_value_that_0_1_0_accepted_opens(tmp_path: Path) -> None:
+    """In 0.1.0 a scale could have any name, some workers could be fast, and milestones could be at the end."""
+    [source] = (STORED / "0.1.0").rglob("baseline-*/config.yaml")
+    folder = shutil.copytree(source.parent, tmp_path / source.parent.name)
+    changed = {"scale": "My-runs 2", "clock.slow_factor": 0.5, "clock.slow_workers": 1, "optim.milestones": [0.5, 1.0]}
+    values = flatten(config.read_yaml(source)) | changed
+    (folder / "config.yaml").write_text(yaml.safe_dump(nest(values)))
+    run = record.load(folder).run
+    assert (run.scale, run.clock.slow_factor, run.optim.milestones) == ("My-runs 2", 0.5, (0.5, 1.0))
+
+
+def test_results_have_their_former_names() -> None:
+    """Tables and metrics of records can be read by the names that they had in 0.1.0."""
+    rows = public.load_all(STORED / "0.1.0" / "results").set_index("run_id")
+    name = next(name for name in rows.index if name.startswith("acid-ring-n4"))
+    one = record.load(rows["folder"][name])
+    assert rows["metrics.test_accuracy"][name] == one.summary["metrics"]["test_accuracy"]
+    assert rows["provenance.code"][name] == one.summary["provenance"]["code"]
+    twin = one.summary["metrics"]["consensus_distance_twin"]
+    assert (
+        twin == rows["metrics.consensus_distance_twin"][name] == one.series("consensus_distance_twin")["value"].iloc[-1]
+    )
+
+
+def test_a_run_that_is_gone_opens(tmp_path: Path) -> None:
+    """A record of a run that this version can no longer train is read with its original settings."""
+    [source] = (STORED / "0.1.0").rglob("baseline-*/config.yaml")
+    folder = shutil.copytree(source.parent, tmp_path / source.parent.name)
+    (folder / "config.yaml").write_text(source.read_text().replace("law: exponential", "law: trace"))
+    one = record.load(folder)
+    assert (one.run_id, one.row()["clock.law"], one.config.clock.law) == (folder.name, "trace", "trace")
+
+
+def test_a_checkpoint_goes_on(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A checkpoint of an early commit of 0.2.0 is continued.
+
+    One of 0.1.0 cannot be: one line says so, and the run restarts without it.
+    """
+    for release, resumed, words in (("844e00d", 1, "continues from its checkpoint"), ("0.1.0", 0, "only 0.1.0 can")):
+        results = shutil.copytree(STORED / release / "results", tmp_path / release)
+        monkeypatch.setattr(history, "gives_same_results", lambda made, run: made["code"] == "833a729d0c4db39f")
+        settings = {"study": "quadratic", "workers": 4, "quadratic.dimension": 5, "quadratic.horizon": 25}
+        run = config.run_from({"paper": "acid", **settings, "evaluation.points": 4, "runtime.wandb": "disabled"})
+        assert runner.train([run], results) == [run.id]
+        assert record.load(integrity.folder_of(results, run)).summary["provenance"]["resumed"] == resumed
+        assert words in capfd.readouterr().err
+
+
+def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
+    """A record of a later version gives a one-line error; it is not treated as damaged, which would repeat the run."""
+    folder = shutil.copytree(FOLDERS[-1], tmp_path / FOLDERS[-1].name)
+    run = record.load(folder).run
+    summary = read_stored_summary(folder)
+    (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.FORMAT + 1}))
+    for use in (lambda: record.load(folder), lambda: integrity.matches_run(folder, run)):
+        with pytest.raises(DataError, match=r"has format 3, and this version reads 1 to 2: update unlocked$"):
+            use()
+
+
+def test_tables_open() -> None:
+    """Stored tables of runs and of verdicts can be read, and so can a shipped table without its JSON file.
+
+    Runs that were stored without a group are given one.
+    """
+    for release in ("0.1.0", "844e00d"):
+        runs = sources.read_runs(STORED / release / "figures" / "reduced" / "runs.csv")
+        assert list(runs) == list(sources.COLUMNS)
+        assert runs["group"].notna().all()
+    verdicts = claims.read(STORED / "0.1.0" / "figures" / "reduced" / "claims" / "verdicts.csv")
+    assert claims.as_text(verdicts).startswith("A1  supported: A²CiD² lowers")
+    shown = sources.as_built(STORED / "0.1.0" / "figures" / "reduced" / "acid" / "table_1", "table")
+    assert shown["table"].columns[0] == "method"
+    assert shown["table"].rows[-1] == ("ring, n = 64", "207.67", "207.67", "14.30")
+
+
+@pytest.mark.parametrize("name", ["quick", "reduced"])
+def test_scales_open(name: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """A scale file of 0.1.0, used as a custom scale, gives a plan with all of today's figures and tables."""
+    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
+    shutil.copy(STORED / "0.1.0" / "scales" / f"{name}.yaml", configs / "scales" / "mine.yaml")
+    monkeypatch.setattr(config, "CONFIGS", configs)
+    assert len(Plan("mine", ["acid.large.milestones=[[0.3,0.6]]", "runs_per_job=4"]).items) == len(Plan("quick").items)
+
+
+OWN_SCALE = """
+runs_per_job: 4
+acid:
+  training: { owed: poisson, runtime: { execution: one_by_one }, data: { name: digits }, optim: { epochs: 6 } }
+  items: { figure_1: { needs: [{ grid: { workers: "${scale.acid.largest}" } }] } }
+forward_gradient:
+  training: { norm: batch, evaluation: { workers: final }, data: { name: digits } }
+"""
+
+
+def test_own_scales_train_the_same(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """A scale file that a user wrote for 0.1.0 keeps the defaults of that release."""
+    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
+    (configs / "scales" / "mine.yaml").write_text(OWN_SCALE)
+    monkeypatch.setattr(config, "CONFIGS", configs)
+    plan = Plan("mine")
+    [run] = (plan.runs[name] for name in plan.item("acid_doubled_rate").runs)
+    assert (run.workers, run.optim.clip, run.runtime.execution) == (64, None, "loop")
+    assert {run.model.init for run in plan.runs.values() if run.paper == "forward_gradient"} >= {"default"}

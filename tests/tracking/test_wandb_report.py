@@ -1,0 +1,430 @@
+"""Tests the W&B reports, their upload to a fake server, and offline runs, which W&B's own viewer must read."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import pty
+import re
+import select
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import termios
+import warnings
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+import pytest
+
+from fakes import SMALL, fake_sources, wandb_here
+from unlocked import cli
+from unlocked.errors import DataError, SettingError
+from unlocked.papers import PAPERS
+from unlocked.planning.plan import Item, Plan
+from unlocked.planning.schema import PANELS
+from unlocked.report.sources import Sources, show
+from unlocked.store import archive
+from unlocked.store.integrity import folder_of
+from unlocked.tracking import logger, reports, summary_run, sync
+
+library = pytest.importorskip("wandb_workspaces.reports.v2", reason="wandb-workspaces is not installed")
+Spec = dict[str, Any]
+LEET = Path(sys.executable).with_name("wandb")
+
+
+@pytest.fixture(autouse=True)
+def no_key(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Make sure that no test finds an API key, or a server if it looks for one."""
+    monkeypatch.delenv("WANDB_API_KEY", raising=False)
+    monkeypatch.setenv("WANDB_ERROR_REPORTING", "false")
+    logger.is_reachable.cache_clear()
+    with socket.socket() as taken:  # a port without a server
+        taken.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("WANDB_BASE_URL", f"http://127.0.0.1:{taken.getsockname()[1]}")
+        yield
+
+
+@pytest.fixture(scope="module")
+def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
+    """Return fake sources with two offline W&B runs, one of which is marked as uploaded."""
+    made = fake_sources(tmp_path_factory.mktemp("wandb_report"))
+    for place, name in enumerate(made.frames.runs.index[:2]):
+        folder = folder_of(made.results, made.plan.runs[name]) / "wandb" / f"offline-run-{place}"
+        folder.mkdir(parents=True)
+        (folder.parent / "latest-run").symlink_to(folder.name)
+        (folder / f"run-{place}.wandb").write_bytes(b"x" * 1500)
+    (folder / f"run-{place}.wandb.synced").touch()
+    return made
+
+
+@pytest.fixture(scope="module")
+def specs(sources: Sources) -> dict[str, Spec]:
+    """Write the definitions of the reports, and return them keyed by paper."""
+    paths = reports.write(sources)
+    assert [path.name for path in paths] == [f"wandb_report_{paper}.json" for paper in PAPERS]
+    return {paper: json.loads(path.read_text()) for paper, path in zip(PAPERS, paths, strict=True)}
+
+
+def blocks(spec: Spec, kind: str) -> list[Spec]:
+    return [block for block in spec["spec"]["blocks"] if block["type"] == kind]
+
+
+def curves(spec: Spec) -> list[Spec]:
+    """Return the grids of panels that show training runs."""
+    return [grid for grid in blocks(spec, "panel-grid") if grid["metadata"]["runSets"][0]["name"] != "summary"]
+
+
+def words(block: Spec) -> str:
+    """Return the text of a heading or paragraph."""
+    return "".join(child.get("text", "") for child in block["children"])
+
+
+def with_curves(sources: Sources, paper: str) -> list[Item]:
+    """Return the items that use at least one run that is recorded here."""
+    recorded = {one.run_id for one in sources.records}
+    return [item for item in sources.items(paper) if recorded.intersection(item.runs)]
+
+
+@pytest.mark.parametrize("paper", PAPERS)
+def test_one_section_per_item(sources: Sources, specs: dict[str, Spec], paper: str) -> None:
+    """Each section has the picture, the caption, the command, and panels if runs of the item are recorded."""
+    sections: dict[str, list[Spec]] = {}
+    for block in specs[paper]["spec"]["blocks"]:
+        if block["type"] == "heading":
+            sections[words(block)] = own = []
+        elif sections:
+            own.append(block)
+    titles = [item.title for item in sources.items(paper)]
+    assert list(sections) == ["Claims", "Tables and figures", *titles, "Claims in detail"]
+    assert [block["type"] for block in sections["Claims"]][:2] == ["markdown-block", "panel-grid"]
+    for item in sources.items(paper):
+        own = sections[item.title]
+        pictures = show(item, sources)["picture"] is not None
+        followed = item in with_curves(sources, paper)
+        assert [block["type"] for block in own].count("panel-grid") == pictures + followed
+        assert sources.plan.caption(item) in " ".join(words(block) for block in own if block["type"] == "paragraph")
+        assert f"reproduce.py {item.name} " in json.dumps(own)
+
+
+@pytest.mark.parametrize("paper", PAPERS)
+def test_panels_show_the_runs_with_the_items_tag(sources: Sources, specs: dict[str, Spec], paper: str) -> None:
+    """Panels select runs by two tags, the item's name and the scale. No grid is empty."""
+    grids = curves(specs[paper])
+    followed = with_curves(sources, paper)
+    assert len(grids) == len(followed) > 2
+    for item, grid in zip(followed, grids, strict=True):
+        (runs,) = grid["metadata"]["runSets"]
+        *filters, status = runs["filters"]["filters"]
+        assert (status["key"]["name"], status["op"], status["value"]) == ("status", "!=", "diverged")
+        assert [f["key"] for f in filters] == [{"section": "run", "name": "tags"}] * 2
+        assert [(f["op"], f["value"]) for f in filters] == [("IN", [f"item:{item.name}"]), ("IN", ["scale:quick"])]
+        assert filters[1]["connector"] == "AND"
+        drawn = grid["metadata"]["panelBankSectionConfig"]["panels"]
+        metrics = [metric for panel in drawn for metric in panel["config"]["metrics"]]
+        assert metrics == [metric for own in item.config.panels.values() for metric in own]
+        assert metrics
+
+
+def with_panels(sources: Sources, panels: dict[str, list[str]], *more: str) -> list[Any]:
+    """Return the W&B panels of an item all of whose runs are recorded; `more` adds names of runs that are not."""
+    item = sources.plan.item("acid_figure_1")
+    config = dataclasses.replace(item.config, panels=panels)
+    return reports.panels(dataclasses.replace(item, config=config, runs=(*item.runs, *more)), sources, 1)
+
+
+def test_panels_by_kind(sources: Sources) -> None:
+    """Curves are drawn over epochs or virtual time, final values as bars. Panels do not overlap."""
+    panels = with_panels(sources, {kind: ["test_accuracy"] for kind in PANELS})
+    over_epochs, over_time, over_log_time, final = panels
+    assert (over_epochs.x, over_time.x, over_log_time.x) == ("epoch", "virtual_time", "virtual_time")
+    assert [panel.log_x for panel in panels[:3]] == [False, False, True]
+    assert isinstance(final, library.BarPlot)
+    assert len({(panel.layout.x, panel.layout.y) for panel in panels}) == 4
+    assert all(panel.layout.x + panel.layout.w <= 24 for panel in panels)
+
+
+def test_curves_are_means_over_seeds(sources: Sources, specs: dict[str, Spec]) -> None:
+    """Runs that differ only in the seed are drawn as their mean and range.
+
+    All groups are shown, on logarithmic axes.
+    """
+    item = sources.plan.item("acid_figure_1")
+    groups, count = reports.grouping(item, sources)
+    assert (set(groups) & {"method", "rate"}, "seed" in groups, count) == (
+        {"method", "rate"},
+        False,
+        len(item.runs) // 2,
+    )
+    grid = curves(specs["acid"])[0]
+    (runs,) = grid["metadata"]["runSets"]
+    keys = [key["name"] for key in runs["grouping"]]
+    assert {"method.value", "rate.value"} <= set(keys)
+    assert len(keys) == len(groups)
+    for panel in grid["metadata"]["panelBankSectionConfig"]["panels"]:
+        own = panel["config"]
+        assert (own["groupAgg"], own["groupArea"], own["limit"], own["yLogScale"]) == ("mean", "minmax", count, True)
+
+
+def test_a_metric_that_no_run_logs(sources: Sources) -> None:
+    """An error names the item, but only if all its runs are recorded, because a missing run could log the metric."""
+    with pytest.raises(SettingError, match=r"figure_1\.panels.*no run of the item logs"):
+        with_panels(sources, {"over_epochs": ["nothing"]})
+    (panel,) = with_panels(sources, {"over_epochs": ["nothing", "train_loss"]}, "another")
+    assert (panel.title, panel.layout.x) == ("train loss", 0)  # the other one would be empty
+
+
+@pytest.mark.parametrize("paper", PAPERS)
+def test_no_destination_is_baked_in(specs: dict[str, Spec], paper: str) -> None:
+    """The definition works for every entity and project, and is valid in W&B's own schema."""
+    from wandb_workspaces.reports.v2 import internal
+
+    spec = specs[paper]
+    assert (spec["project"], spec["id"]) == ({"name": "", "entityName": ""}, "")
+    for grid in blocks(spec, "panel-grid"):
+        assert all("project" not in runs for runs in grid["metadata"]["runSets"])
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        internal.ReportViewspec.model_validate(spec)
+    assert len(spec["displayName"]) <= 128
+
+
+def test_tables_and_verdicts(specs: dict[str, Spec]) -> None:
+    """Tables and verdicts are in Markdown, and each report has only the claims of its paper."""
+    ours, theirs = (
+        [" ".join(block["content"].split()) for block in blocks(specs[paper], "markdown-block")] for paper in PAPERS
+    )
+    assert "**1 of the paper's 1 claims are supported.**" in ours[0]
+    assert "| A1: It helps. | ratio of a to b: 0.36 [0.138, 0.952] | supported |" in ours[0]
+    assert "B1" not in ours[0]
+    assert "| A1 | It helps. |" in ours[-1]
+    assert any("| two & more | – | 3.5 |" in text for text in ours)
+    assert "| B1: " in theirs[0]
+
+
+def test_figures_are_pictures_of_the_summary_run(specs: dict[str, Spec]) -> None:
+    """Reports show built figures as images of the summary run, even those without runs.
+
+    The claims' effects come first.
+    """
+    grids = [grid for grid in blocks(specs["acid"], "panel-grid") if grid not in curves(specs["acid"])]
+    keys = [grid["metadata"]["panelBankSectionConfig"]["panels"][0]["config"]["mediaKeys"] for grid in grids]
+    assert keys == [["claims_effects"], ["acid_figure_1"]]
+    values = [own["value"] for own in grids[0]["metadata"]["runSets"][0]["filters"]["filters"]]
+    assert values == [["summary"], ["scale:quick"]]
+
+
+@pytest.fixture
+def few(sources: Sources, tmp_path: Path) -> Sources:
+    """Return sources with one recorded run, one shipped run, and one recorded run whose offline W&B run is damaged."""
+    first = sources.records[0]
+    shipped_one = sources.records[1]
+    last = sources.records[-1]
+    own = Sources(sources.plan, tmp_path / "results", tmp_path / "figures")
+    shutil.copytree(sources.figures, own.figures)
+    archive.pack([shipped_one], own.table_of_runs.with_suffix(".zip"))
+    for one in (first, last):
+        folder = folder_of(own.results, one.run)
+        shutil.copytree(one.folder, folder, ignore=shutil.ignore_patterns("wandb"))
+    bad = folder / "wandb" / f"offline-run-20260101_000000-{one.run.id}"
+    bad.mkdir(parents=True)
+    (bad / f"run-{one.run.id}.wandb").write_bytes(b"x" * 1500)
+    return own
+
+
+def test_upload(
+    few: Sources, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """W&B's own clients upload everything to a fake server.
+
+    Runs have their whole history, whether from a record or as shipped. The summary run uses the data sets and produces
+    the results. A second call uploads no run again and replaces the view and the reports.
+    """
+    monkeypatch.setenv("WANDB_APP_URL", "http://127.0.0.1/wandb")
+    with wandb_here(monkeypatch, tmp_path) as server:
+        sync.create_missing_runs(few)
+        addresses = reports.upload(few)
+        assert all(address.startswith("http://127.0.0.1/wandb/team/unlocked") for address in addresses)
+        said = capsys.readouterr()
+        assert "uploading to team/unlocked: 3 offline runs" in said.out
+        assert "is damaged; it is created again from the record" in said.err
+        summed = server.runs.pop("summary-quick")
+        assert summed["summary"]["verdict/A1"] == "supported"
+        names = {few.records[0].run.id, few.records[1].run.id, *(one.run.id for one in few.finished)}
+        assert {own["displayName"] for own in server.runs.values()} == names
+        assert len(names) == len(server.runs) == 3
+        assert {(len(own["history"]), own["exit"]) for own in server.runs.values()} == {(2, 0)}
+        used = {own["type"]: own for own in server.artifacts.values()}
+        assert used["dataset"]["used_by"] == [used["results"]["run"]] == ["summary-quick"]
+        assert {"acid/figure_1.pdf", "runs.zip"} <= set(used["results"]["files"])
+        kinds = [(own["type"], own["displayName"]) for own in server.saved.values()]
+        titles = [("runs", f"{paper.short}, reproduced at the quick scale") for paper in PAPERS.values()]
+        shown = ("Runs, quick scale", "A²CiD², quick scale: A²CiD² compared with doubling the communication rate")
+        assert sorted(kinds) == sorted([*(("project-view", name) for name in shown), *titles])
+        monkeypatch.setattr(summary_run, "send", lambda *_: None)
+        assert reports.upload(few) == addresses
+        assert "uploading to team/unlocked: 0 offline runs" in capsys.readouterr().out
+        assert [(own["type"], own["displayName"]) for own in server.saved.values()] == kinds
+        server.entity = None
+        with pytest.raises(DataError, match="no default entity: name one, --runtime wandb_entity"):
+            reports.upload(few)
+
+
+def test_a_server_that_takes_nothing(few: Sources, monkeypatch: pytest.MonkeyPatch) -> None:
+    """If W&B rejects runs that are not damaged, the upload ends with W&B's own reason."""
+    folder = few.results / "offline-run-1"
+    folder.mkdir(parents=True)
+    monkeypatch.setattr(sync, "is_readable", lambda _: True)
+    monkeypatch.setattr(sync, "run_wandb_cli", lambda *_: ["permission denied"])
+    with pytest.raises(DataError, match=r"rejected 1 run \(permission denied\)"):
+        sync.sync([folder], {"entity": "team", "project": "unlocked"})
+
+
+def test_the_first_screen(sources: Sources) -> None:
+    """The project's saved view is valid in W&B's own schema.
+
+    It has five panels, with the mean and range of runs that differ only in the seed.
+    """
+    from wandb_workspaces.workspaces import internal
+
+    spec = reports.first_screen(sources)._to_model().spec.model_dump_json(by_alias=True, exclude_none=True)
+    own = internal.WorkspaceViewspec.model_validate_json(spec).section
+    (section,) = own.panel_bank_config.sections
+    drawn = [panel.config for panel in section.panels]
+    assert {"consensus_distance", "test_accuracy"} <= {metric for panel in drawn for metric in panel.metrics}
+    assert [(panel.group_agg, panel.group_area) for panel in drawn] == [("mean", "minmax")] * 5
+    assert [key.name for key in own.run_sets[0].grouping] == ["jobType", "group"]
+
+
+def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
+    """W&B reads from the offline run a picture or table per built item, the files as an artifact, and the verdicts."""
+    own = Sources(sources.plan, tmp_path, sources.figures)
+    summary_run.send(own, {"entity": "", "project": "unlocked"}, "offline")
+    (path,) = tmp_path.rglob("*.wandb")
+    line = [LEET, "leet", "inspect", "--json", path]
+    done = subprocess.run(line, capture_output=True, text=True, check=True, timeout=60)
+    entries = [json.loads(text) for text in done.stdout.splitlines()]
+    (history,) = [entry["history"]["item"] for entry in entries if entry["type"] == "history"]
+    assert history["acid_figure_1._type"] == "image-file"
+    assert history["acid_table_4._type"] == history["runs._type"] == "table-file"
+    artifacts = [entry["artifact"] for entry in entries if entry["type"] == "artifact"]
+    (results,) = [own for own in artifacts if own["type"] == "results"]
+    assert results["name"] == "results-quick"
+    paths = {file["path"] for file in results["manifest"]["contents"]}
+    assert {"acid/figure_1.pdf", "acid/table_4.tex", "claims/verdicts.csv"} <= paths
+    verdicts = {"verdict/A1": "supported", "verdict/B1": "not run"}
+    assert verdicts in [entry["summary"]["update"] for entry in entries if entry["type"] == "summary"]
+
+
+def test_the_table_of_all_runs(sources: Sources) -> None:
+    """Numbers are not converted to text, and settings that all runs share are left out."""
+    table = summary_run.runs(sources)
+    listed = pd.DataFrame(table.data, columns=table.columns).set_index("run")
+    assert [*listed.index] == [*sources.frames.runs.index]
+    runs = [sources.plan.runs[name].identity() for name in listed.index]
+    assert [*listed["workers"].dropna()] == [run["workers"] for run in runs if "workers" in run]
+    assert "data.name" not in listed
+    assert listed["test_accuracy"].equals(sources.frames.column("test_accuracy"))
+
+
+CURVE = "[\u2801-\u28ff]"  # braille characters, of which the viewer's curves consist
+
+
+def on_a_terminal(folder: Path, home: Path) -> str:
+    """Start W&B's viewer on a terminal; returns its output up to the first curve, or to a minute without output."""
+    ours, theirs = pty.openpty()
+    termios.tcsetwinsize(theirs, (50, 170))
+    own = os.environ | {"HOME": str(home), "TERM": "xterm-256color", "WANDB_ERROR_REPORTING": "false"}
+    viewer = subprocess.Popen(
+        [LEET, "leet", folder], stdin=theirs, stdout=theirs, stderr=theirs, env=own, start_new_session=True
+    )
+    seen = b""
+    while not re.search(CURVE, seen.decode(errors="ignore")) and select.select([ours], [], [], 60)[0]:
+        seen += os.read(ours, 2**16)
+    os.killpg(viewer.pid, signal.SIGKILL)
+    viewer.wait()
+    return seen.decode(errors="ignore")
+
+
+def test_browse(
+    few: Sources, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`unlocked browse` creates a folder with a link to the last W&B run of every run, and replaces it at every call.
+
+    W&B's viewer can open the folder and draws curves.
+    """
+    monkeypatch.setattr(cli, "read_plan", lambda *_: few.plan)
+    assert cli.main(["browse", "--results", str(tmp_path / "none"), "--figures", str(tmp_path / "none")]) == 2
+    assert "there are no runs" in capsys.readouterr().err
+    for _ in range(2):
+        assert cli.main(["browse", "--results", str(few.results), "--figures", str(few.figures)]) == 0
+    links = sorted((few.results / "quick" / "browse").iterdir())
+    assert len(links) == 3
+    assert f"wandb leet {links[0].parent}" in capsys.readouterr().out
+    found = [re.fullmatch(r"run-\d{8}_\d{6}-(.+)", link.name) for link in links]
+    files = [link / f"run-{name[1]}.wandb" for link, name in zip(links, found, strict=True) if name]
+    assert all(file.is_file() for file in files)
+    assert len(files) == 3
+    assert not any(link.readlink().is_absolute() for link in links)  # so that the results can be moved
+    assert re.search(CURVE, on_a_terminal(links[0].parent, tmp_path))
+
+
+def test_no_history_at_all(sources: Sources, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """The reports have figures, tables and verdicts but no panels for curves, and one line says so."""
+    paths = reports.write(Sources(sources.plan, tmp_path, sources.figures))
+    assert capsys.readouterr().err.count("there are no runs with their histories") == 1
+    text = paths[0].read_text()
+    assert "acid_figure_1" in text
+    assert "item:acid_figure_1" not in text
+
+
+def test_destination_from_the_settings(sources: Sources) -> None:
+    plan = Plan("quick", SMALL, {"wandb_entity": "lab", "wandb_project": "papers"}, only=["acid_figure_3"])
+    own = Sources(plan, sources.results, sources.figures)
+    assert reports.destination(own) == {"entity": "lab", "project": "papers"}
+
+
+@pytest.fixture
+def command(sources: Sources, monkeypatch: pytest.MonkeyPatch) -> Callable[..., int]:
+    """Return a function that calls `unlocked report --wandb` on the fake results, without reading the plan again."""
+    monkeypatch.setattr(cli, "read_plan", lambda *_: sources.plan)
+    monkeypatch.setattr(sync, "create_missing_runs", lambda _: {})  # it would make 100 runs
+    where = ["--results", str(sources.results), "--figures", str(sources.figures)]
+    return lambda *words: cli.main(["report", "--wandb", *where, *words])
+
+
+def test_without_a_key(sources: Sources, command: Callable[..., int], capsys: pytest.CaptureFixture[str]) -> None:
+    """The definitions are written, one line says that nothing is uploaded, and the command succeeds."""
+    assert command("--upload") == 0
+    paths = [sources.results / "quick" / f"wandb_report_{paper}.json" for paper in PAPERS]
+    said = capsys.readouterr()
+    assert said.out.splitlines() == list(map(str, paths))
+    assert said.err.count("unlocked: ") == 1
+    assert "upload them later" in said.err
+
+
+def test_dry_run(sources: Sources, command: Callable[..., int], capsys: pytest.CaptureFixture[str]) -> None:
+    """`--dry-run` prints the destination, the runs with their size, and the reports, and writes nothing."""
+    for path in (sources.results / "quick").glob("wandb_report_*"):
+        path.unlink()
+    assert command("--dry-run") == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[0] == "would upload to (the default entity of the key)/unlocked: 1 offline run (1.5 kB), 2 reports"
+    assert lines[1] == f"  run {sources.frames.runs.index[0]}"
+    assert lines[2] == f"  {len(sources.records) - 2} runs more, created from the records"
+    assert len(lines) == 5
+    assert not list((sources.results / "quick").glob("wandb_report_*"))
+
+
+def test_package_missing(
+    command: Callable[..., int], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Without the package `wandb-workspaces`, one line says what to install."""
+    monkeypatch.setitem(sys.modules, "wandb_workspaces.reports.v2", None)
+    assert command() == 2
+    assert capsys.readouterr().err.strip().endswith("pip install wandb-workspaces")

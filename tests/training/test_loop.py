@@ -1,0 +1,292 @@
+"""Tests the training loop with a random walk instead of a network: evaluations, checkpoints, stops, divergence."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import torch
+
+from comparison import StopAfter, assert_same_record
+from unlocked.errors import Interrupted
+from unlocked.papers.base import Measurement
+from unlocked.papers.run import Run
+from unlocked.seeding import generator
+from unlocked.store import integrity, record
+from unlocked.store.record import Record
+from unlocked.training import checkpoint, loop
+from unlocked.training.recorder import Recorder
+
+
+class Walk:
+    """A random walk with the interface of a training. At step `diverges` its position becomes infinite."""
+
+    def __init__(self, spans: int = 3, steps: int = 40, diverges: int | None = None) -> None:
+        self.spans = spans
+        self.steps = steps
+        self.diverges = diverges
+        self.position = torch.zeros(2, dtype=torch.float64)
+        self.done = 0
+
+    def length(self, span: int) -> int:
+        return self.steps
+
+    def advance(self, span: int, skip: int) -> Iterator[None]:
+        assert self.done == span * self.steps + skip
+        for _ in range(skip, self.steps):
+            self.position += torch.from_numpy(generator(0, "walk", self.done).normal(size=2))
+            self.done += 1
+            if self.done == self.diverges:
+                self.position += torch.inf
+            yield
+
+    def healthy(self) -> bool:
+        return bool(self.position.isfinite().all())
+
+    def measure(self, spans: int) -> Measurement:
+        assert self.done == spans * self.steps
+        return Measurement({"x": float(self.position[0]), "both": self.position}, self.done, self.done / 10, self.done)
+
+    def counts(self) -> dict[str, Any]:
+        return {"gradients": self.done}
+
+    def state(self) -> dict[str, Any]:
+        return {"position": self.position, "done": self.done}
+
+    def restore(self, state: dict[str, Any]) -> None:
+        self.position.copy_(state["position"])
+        self.done = state["done"]
+
+
+@pytest.fixture
+def walk(tiny_run: Callable[..., Run], results: Path) -> Callable[..., Record]:
+    """Return a function that runs a walk in the training loop and returns its record.
+
+    place: a folder below the results. code: the code fingerprint that its checkpoints store.
+    """
+
+    def go(training: Any, stop: Any = None, place: str = "", code: str = "c", **runtime: Any) -> Record:
+        run = tiny_run({f"runtime.{key}": value for key, value in runtime.items()})
+        recorder = Recorder(integrity.folder_of(results / place, run), run, stop=stop)
+        recorder.code = code
+        loop.run_loop(training, recorder, None)
+        return record.load(recorder.folder)
+
+    return go
+
+
+def test_every_span_is_evaluated(walk: Callable[..., Record]) -> None:
+    """Metrics are measured before the first step and after every span; the record says that there are no data."""
+    one = walk(Walk())
+    assert one.series("x")["step"].tolist() == one.series("both", 1)["step"].tolist() == [0, 40, 80, 120]
+    assert one.summary["status"] == "completed"
+    assert one.summary["counts"] == {"gradients": 120}
+    assert one.summary["provenance"]["data"]["name"] == "none"
+
+
+@pytest.mark.parametrize("reads", range(9))
+def test_a_stopped_run_ends_bit_identical(walk: Callable[..., Record], results: Path, reads: int) -> None:
+    """A run that is stopped at any point leaves a checkpoint, from which the next call produces identical results.
+
+    reads: how often the stop flag is read before it is set. Stops come both inside a span and between two spans.
+    """
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(reads), "stopped")
+    (path,) = results.rglob("checkpoint*")
+    state = torch.load(path, weights_only=True)
+    assert state["training"]["done"] == 40 * state["span"] + state["done"]
+    assert record.load_all(results).empty
+    checkpoint.save_checkpoint(state | {"seconds": 100.0}, path.parent)
+    continued = walk(Walk(), place="stopped")
+    assert continued.summary["provenance"]["resumed"] == 1
+    assert continued.history["wall_time"].iloc[-1] > 100
+    assert_same_record(continued, walk(Walk(), place="whole"))
+    assert sorted(path.name for path in continued.folder.parent.iterdir()) == [continued.run.id]
+
+
+def flipped(content: bytes) -> bytes:
+    at = len(content) // 2
+    return content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :]
+
+
+@pytest.mark.parametrize(
+    "harm", [lambda content: content[:100], lambda content: b"", lambda content: b"foreign" * 99, flipped]
+)
+def test_a_damaged_checkpoint_is_set_aside_and_the_run_starts_anew(
+    walk: Callable[..., Record], results: Path, capsys: pytest.CaptureFixture[str], harm: Callable[[bytes], bytes]
+) -> None:
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(4), "stopped")
+    (path,) = results.rglob("checkpoint-*.pt")
+    path.write_bytes(harm(path.read_bytes()))
+    anew = walk(Walk(), place="stopped")
+    assert anew.summary["provenance"]["resumed"] == 0
+    assert_same_record(anew, walk(Walk(), place="whole"))
+    assert len(capsys.readouterr().err.splitlines()) == 1
+    assert [kept.name for kept in anew.folder.glob("*checkpoint*")] == [f"damaged-{path.name}"]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"span": 3},
+        {"span": -1},
+        {"span": 0.5},
+        {"done": 41},
+        {"done": -1},
+        {"done": "1"},
+        {"training": {"position": torch.zeros(3), "done": 0}},
+        {"training": {}},
+        {"identity": None, "training": 1},
+    ],
+    ids=str,
+)
+def test_a_checkpoint_that_does_not_fit_is_set_aside(
+    walk: Callable[..., Record], results: Path, capsys: pytest.CaptureFixture[str], changes: dict[str, Any]
+) -> None:
+    """An intact checkpoint that does not fit the training is set aside, and a new training starts from the beginning.
+
+    For example, its position does not exist in this training, or its state has other shapes.
+    """
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(4), "stopped")
+    (path,) = results.rglob("checkpoint-*.pt")
+    if changes.get("identity", True) is None:
+        path = path.rename(path.with_name("foreign"))
+        torch.save([1, 2], path)
+        path = path.rename(path.with_name(checkpoint.checkpoint_name(path)))
+    else:
+        checkpoint.save_checkpoint(torch.load(path, weights_only=True) | changes, path.parent)
+    (path,) = results.rglob("checkpoint-*.pt")
+    with pytest.raises(checkpoint.UnusableCheckpoint):
+        walk(Walk(), place="stopped")
+    anew = walk(Walk(), place="stopped")
+    assert anew.summary["provenance"]["resumed"] == 0
+    assert_same_record(anew, walk(Walk(), place="whole"))
+    assert len(capsys.readouterr().err.splitlines()) == 1
+    assert [kept.name for kept in anew.folder.glob("*checkpoint*")] == [f"damaged-{path.name}"]
+
+
+class Malicious:
+    """Creates a file when it is unpickled without restrictions."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def __reduce__(self) -> tuple:
+        return os.system, (f"touch {self.path}",)
+
+
+def test_a_checkpoint_runs_no_code(walk: Callable[..., Record], results: Path, tmp_path: Path) -> None:
+    """Loading a checkpoint executes no code from it, even if the digest in its name is correct."""
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(4), "stopped")
+    (path,) = results.rglob("checkpoint-*.pt")
+    checkpoint.save_checkpoint({"identity": Malicious(tmp_path / "owned")}, path.parent)
+    with pytest.raises(checkpoint.UnusableCheckpoint):
+        walk(Walk(), place="stopped")
+    assert not (tmp_path / "owned").exists()
+
+
+def test_looks_are_rare(walk: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The loss is checked only at every 16th step and after every span, because each check may wait for a GPU."""
+    asked = []
+    monkeypatch.setattr(Walk, "healthy", lambda self: not asked.append(self.done))
+    walk(Walk(spans=3, steps=40))
+    assert asked == [16, 32, 40, 48, 64, 80, 80, 96, 112, 120]
+
+
+def test_a_stop_after_the_last_step_is_too_late(walk: Callable[..., Record]) -> None:
+    """The stop flag is read nine times during this run; if it is set later, the run completes as usual."""
+    assert walk(Walk(), StopAfter(9)).summary["status"] == "completed"
+
+
+def test_a_failure_of_the_machine_costs_no_checkpoint(
+    walk: Callable[..., Record], results: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A checkpoint that cannot be restored for lack of memory, e.g. on a shared GPU, is kept for a later call."""
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(4), "stopped")
+    (path,) = results.rglob("checkpoint-*.pt")
+
+    def restore(*_: object) -> None:
+        raise torch.OutOfMemoryError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Walk, "restore", restore)
+        with pytest.raises(torch.OutOfMemoryError):
+            walk(Walk(), place="stopped")
+    assert path.exists()
+    assert walk(Walk(), place="stopped").summary["provenance"]["resumed"] == 1
+
+
+def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    checkpoint.save_checkpoint({"step": 1}, tmp_path)
+    (older,) = tmp_path.iterdir()
+    flushed = []
+
+    def flush(path: Path) -> None:
+        assert older.exists()
+        flushed.append(path.name)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(loop.integrity, "flush", flush)
+        checkpoint.save_checkpoint({"step": 2}, tmp_path)
+    assert flushed == ["checkpoint.new", tmp_path.name]
+    (newer,) = tmp_path.iterdir()
+    assert torch.load(newer, weights_only=True) == {"step": 2}
+    checkpoint.save_checkpoint({"step": 2}, tmp_path)
+    assert list(tmp_path.iterdir()) == [newer]
+
+
+def test_a_stop_is_noticed_in_short_spans(walk: Callable[..., Record]) -> None:
+    """A stop is noticed even if spans have fewer steps than there are between two checks of the stop flag."""
+    with pytest.raises(Interrupted):
+        walk(Walk(spans=9, steps=2), StopAfter(0))
+
+
+def test_a_checkpoint_of_other_code_is_not_continued(walk: Callable[..., Record]) -> None:
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(4), "stopped", code="a")
+    anew = walk(Walk(), place="stopped", code="b")
+    assert anew.summary["provenance"]["resumed"] == 0
+    assert_same_record(anew, walk(Walk(), place="whole"))
+
+
+def test_a_checkpoint_of_other_images_is_not_continued(
+    walk: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A checkpoint stores the checksum of its data set, and is not used with other data."""
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(4), "stopped")
+    told = checkpoint.Checkpoint
+    monkeypatch.setattr(checkpoint, "Checkpoint", lambda training, recorder, _: told(training, recorder, "others"))
+    assert walk(Walk(), place="stopped").summary["provenance"]["resumed"] == 0
+
+
+@pytest.mark.parametrize(("minutes", "steps", "checkpoints"), [(0, 40, 41), (5, 2, 4)])
+def test_checkpoints_come_in_time(
+    walk: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, minutes: float, steps: int, checkpoints: int
+) -> None:
+    """Checkpoints are written at the requested interval, even if every span is shorter than the interval."""
+    ticks = iter(range(10_000))  # each reading of the clock is two minutes later
+    saved = []
+    save = torch.save
+    monkeypatch.setattr(loop, "time", SimpleNamespace(monotonic=lambda: 120.0 * next(ticks)))
+    monkeypatch.setattr(torch, "save", lambda state, path: saved.append(save(state, path)))
+    walk(Walk(spans=12, steps=steps), checkpoint_minutes=minutes)
+    assert len(saved) == checkpoints
+
+
+@pytest.mark.parametrize("diverges", [1, 17, 40, 41, 120])
+def test_divergence_is_a_result(walk: Callable[..., Record], diverges: int) -> None:
+    """Divergence is noticed within a few steps and recorded as such, with all evaluations before it."""
+    one = walk(Walk(diverges=diverges))
+    assert one.summary["status"] == "diverged"
+    assert one.summary["reason"] == "the training loss is not finite"
+    assert diverges <= one.summary["counts"]["gradients"] < diverges + loop.STEPS_PER_CHECK
+    assert one.series("x")["step"].tolist() == list(range(0, diverges, 40))

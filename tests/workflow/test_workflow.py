@@ -1,0 +1,336 @@
+"""Tests the workflow as users run it: building, rebuilding after edits, invalid settings; and installation files."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pandas as pd
+import pytest
+import yaml
+
+import flow
+from unlocked import cli
+from unlocked.papers import PAPERS
+from unlocked.planning import config
+from unlocked.planning.plan import CLAIMS
+from unlocked.store import record
+from unlocked.workflow import rules
+
+TINY = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
+TINY_CLAIMS = TINY + (
+    " acid.straggler_workers=4 forward_gradient.widths=[0.03125] forward_gradient.tangents=1"
+    " forward_gradient.training.model.width=0.03125 forward_gradient.training.data.train_limit=64"
+    " forward_gradient.training.data.test_limit=40 forward_gradient.training.optim.batch_size=32"
+    " forward_gradient.training.optim.epochs=1 forward_gradient.training.evaluation.points=2"
+    " forward_gradient.training.evaluation.recalibration_batches=1 forward_gradient.training.measure.batch_size=16"
+)
+USUAL = ("wandb=disabled", "wandb_project=a{b}")  # Snakemake must not read these braces as a wildcard
+AVERAGING = "add_(x, difference, -constants.alpha)", "add_(x, difference, -constants.alpha / 2)"  # old and new code
+TARGETS = ("acid_figure_1", "acid_figure_6", "acid_table_4")
+Done = subprocess.CompletedProcess[str]
+Snakemake = Callable[..., Done]
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of all files that the workflow needs, which tests can edit."""
+    folder = tmp_path_factory.mktemp("project")
+    for name in ("src", "workflow", "configs", "profiles"):
+        shutil.copytree(config.ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__", "*.egg-info"))
+    for name in ("Snakefile", "environment.yml"):
+        shutil.copy(config.ROOT / name, folder / name)
+    return folder
+
+
+@pytest.fixture(scope="module")
+def snakemake(project: Path) -> Snakemake:
+    """Return a function that runs the copied workflow and returns the finished process.
+
+    The process must succeed, or fail if `fails` is set. `changes` are overrides of the scale.
+    """
+
+    def run(*words: str, fails: bool = False, changes: str = TINY, settings: tuple[str, ...] = USUAL) -> Done:
+        line = flow.snakemake(*words, settings=(f"set={changes}", *settings), root=project)
+        own = flow.environment(project)
+        done = subprocess.run(line, cwd=project, env=own, capture_output=True, text=True, timeout=600)
+        assert bool(done.returncode) == fails, done.stderr
+        return done
+
+    return run
+
+
+@pytest.fixture(scope="module")
+def built(project: Path, snakemake: Snakemake) -> Path:
+    """The copy, after the figures and the table in `TARGETS` were built."""
+    snakemake(*TARGETS)
+    return project
+
+
+def waiting(done: Done) -> set[str]:
+    """Return the names of the rules that a dry run would execute."""
+    table = done.stdout.partition("Job stats:")[2] or done.stderr.partition("Job stats:")[2]
+    return set(re.findall(r"^(\w+)\s+\d+$", table.partition("\n\n")[0], re.MULTILINE)) - {"total"}
+
+
+@contextmanager
+def edited(path: Path, old: str, new: str) -> Iterator[None]:
+    """Replace some text in a file, and restore the file at the end."""
+    before = path.read_text()
+    assert before.count(old) == 1
+    path.write_text(before.replace(old, new))
+    try:
+        yield
+    finally:
+        path.write_text(before)
+
+
+def test_targets_are_built(built: Path, snakemake: Snakemake) -> None:
+    """The workflow builds figures, tables and records, and a second call has nothing to do."""
+    figures = built / "paper_figures" / "quick" / "acid"
+    assert {p.name for p in figures.iterdir()} >= {"figure_1.pdf", "figure_1.csv", "figure_6.svg", "table_4.tex"}
+    assert "n = 4" in (figures / "table_4.md").read_text()
+    rows = record.load_all(built / "results" / "quick")
+    assert set(rows["status"]) == {"completed"}
+    assert set(rows["method"]) == {"acid", "baseline", "allreduce"}
+    assert "Nothing to be done" in (done := snakemake(*TARGETS)).stderr + done.stdout
+
+
+MODULE = """
+module papers:
+    snakefile: "{0}/Snakefile"
+    config: {{"set": "{1}", "results": "{0}/results", "wandb": "disabled"}}
+
+use rule {2}
+
+rule summary:
+    input: rules.{3}acid_table_1.output, rules.{3}acid_figure_1.output
+    output: "summary.txt"
+    shell: "ls {{input}} > {{output}}"
+"""
+
+
+@pytest.mark.parametrize(
+    ("rules", "prefix"), [("* from papers as papers_*", "papers_"), ("acid_table_1, acid_figure_1 from papers", "")]
+)
+def test_it_is_a_module_of_another_workflow(rules: str, prefix: str, built: Path, tmp_path: Path) -> None:
+    """Another workflow can use this one as a module, or some of its rules, with existing records."""
+    (tmp_path / "Snakefile").write_text(MODULE.format(built, TINY, rules, prefix))
+    done = flow.finish([sys.executable, "-m", "snakemake", "--cores", "1", "-n", "summary"], tmp_path)
+    assert done.returncode == 0, done.stderr
+    assert waiting(done) == {"summary", f"{prefix}acid_table_1", f"{prefix}acid_figure_1"}
+
+
+def test_editing_a_figure_redraws_that_figure(built: Path, snakemake: Snakemake) -> None:
+    place = built / "src/unlocked/papers/acid/items/figures.py"
+    with edited(place, "node_size=12", "node_size=13"):
+        assert waiting(snakemake(*TARGETS, "-n")) == {"acid_figure_6"}
+
+
+@pytest.mark.long
+def test_a_failing_item_says_its_name_and_takes_no_other_with_it(built: Path, snakemake: Snakemake) -> None:
+    with edited(built / "src/unlocked/papers/acid/items/figures.py", "def figure_2(", "def figure_2(more, "):
+        said = snakemake("acid_figure_2", "acid_table_1", fails=True).stderr
+    assert "\nunlocked: acid_figure_2 was not drawn: TypeError" in said
+    assert (built / "paper_figures/quick/acid/table_1.md").is_file()
+    assert not list((built / "paper_figures/quick/acid").glob("figure_2.*"))
+
+
+def test_an_edited_update_would_retrain_the_gossip_runs(built: Path, snakemake: Snakemake) -> None:
+    """After an edit of `momentum.py` a dry run lists runs of figure 1 for training, but none for figure 6.
+
+    Figure 6 is computed without runs. A dry run writes no files.
+    """
+    before = {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")}
+    with edited(built / "src/unlocked/gossip/momentum.py", *AVERAGING):
+        assert waiting(snakemake("acid_figure_1", "-n")) == {"train", "acid_figure_1"}
+        assert waiting(snakemake("acid_figure_6", "-n")) <= {"acid_figure_6"}
+    assert {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")} == before
+    assert "train" in waiting(snakemake("acid_figure_1", "-n", settings=("results=nowhere",)))
+    assert not (built / "nowhere").exists()
+
+
+def test_a_lost_record_is_trained_again(built: Path, snakemake: Snakemake) -> None:
+    """Runs whose records were deleted or altered are trained again, and no others."""
+    runs = built / "results/quick/acid"
+    harmed = [next(path for path in runs.glob(like) if path.is_dir()) for like in ("acid-ring-*", "baseline-ring-*")]
+    others = {p: p.stat().st_mtime for p in runs.glob("*/summary.json") if p.parent not in harmed}
+    shutil.rmtree(harmed[0])
+    (built / "paper_figures/quick/acid/figure_1.pdf").unlink()
+    (harmed[1] / "history.parquet").write_bytes(b"")
+    snakemake(*TARGETS)
+    assert [record.load(folder).summary["status"] for folder in harmed] == ["completed"] * 2
+    assert {p: p.stat().st_mtime for p in others} == others
+
+
+@pytest.fixture
+def run_file(built: Path) -> str:
+    """The path by which Snakemake knows a run of figure 1: the summary of its record."""
+    return str(next((built / "results/quick/acid").glob("acid-ring-*/summary.json")).relative_to(built))
+
+
+@pytest.mark.long
+def test_a_run_is_a_file_as_any_other(built: Path, snakemake: Snakemake, run_file: str) -> None:
+    """The summary of a run can be given as a target and forced; an unknown run gives an error that names it."""
+    before = (built / run_file).read_bytes()
+    snakemake(run_file, "--forcerun", run_file)
+    assert (built / run_file).read_bytes() != before
+    assert json.loads((built / run_file).read_bytes())["metrics"] == json.loads(before)["metrics"]
+    said = snakemake(run_file.replace("acid-ring", "acid-rong"), "-n", fails=True).stdout
+    assert "SettingError: run = 'acid-rong" in said
+
+
+@pytest.mark.long
+def test_a_run_can_be_listed_and_touched(built: Path, snakemake: Snakemake, run_file: str) -> None:
+    assert waiting(snakemake(run_file, "-n")) == set()
+    assert f"{run_file}\t" in snakemake("acid_figure_1", "--summary").stdout
+    with edited(built / "src/unlocked/gossip/momentum.py", *AVERAGING):
+        assert waiting(snakemake(run_file, "-n")) == {"train"}
+        snakemake(run_file, "--touch")
+        assert waiting(snakemake(run_file, "-n")) == set()
+
+
+def test_records_are_taken_as_they_are(built: Path, snakemake: Snakemake) -> None:
+    """Copied records are used without training, although Snakemake has no metadata on them and their files are old."""
+    shutil.copytree(built / "results/quick", built / "copied/quick")
+    for path in (built / "copied").rglob("*.*"):
+        os.utime(path, (0, 0))
+    assert waiting(snakemake("acid_figure_1", "-n", settings=("results=copied", "wandb=disabled"))) == {"acid_figure_1"}
+
+
+@pytest.mark.long
+def test_a_published_value_redraws_its_table(built: Path, snakemake: Snakemake) -> None:
+    """Adding a published value causes only its table to be made again; without a source it gives a one-line error."""
+    path = built / "configs" / "published" / "acid.csv"
+    before = path.read_text()
+    with edited(path, before, f"{before}table_4,AR-SGD,n = 4,94.5,,a source,yes\n"):
+        assert waiting(snakemake("acid_figure_6", "acid_table_4", "-n")) == {"acid_table_4"}
+    with edited(path, before, f"{before}table_4,AR-SGD,n = 4,94.5,,,yes\n"):
+        last = snakemake("-n", fails=True).stderr.splitlines()[-1]
+        assert "acid.csv, line 2: the value 94.5 has no source" in last
+
+
+def test_the_report_is_one_file(built: Path, snakemake: Snakemake) -> None:
+    """Snakemake's report is a single HTML file with the built figures and tables, and loads nothing from the web."""
+    snakemake("acid_figure_6", "acid_table_4", "--report", "report.html")
+    text = (built / "report.html").read_text()
+    assert "the complete graph, the exponential graph and the ring" in text.lower()
+    assert not re.findall(r'<(?:script|link|img)[^>]+(?:src|href)="https?://', text)
+
+
+def test_a_shipped_scale_is_drawn_again(project: Path, snakemake: Snakemake) -> None:
+    """With `reuse=shipped` a figure is drawn from its own shipped files, without any run; its data stay the same."""
+    shipped = config.ROOT / "paper_figures" / "reduced"
+    own = project / "paper_figures" / "reduced"
+    (own / "acid").mkdir(parents=True)
+    for path in (shipped / "runs.csv", *(shipped / "acid").glob("figure_1.*")):
+        shutil.copy(path, own / path.relative_to(shipped))
+    (own / "acid" / "figure_1.pdf").write_text("an old one")
+    snakemake("acid_figure_1", changes="", settings=("scale=reduced", "reuse=shipped"))
+    assert (own / "acid" / "figure_1.pdf").read_bytes().startswith(b"%PDF")
+    assert (own / "acid" / "figure_1.csv").read_bytes() == (shipped / "acid" / "figure_1.csv").read_bytes()
+    assert not list((project / "results" / "reduced").rglob("summary.json"))
+
+
+@pytest.mark.long
+def test_claims_are_judged(project: Path, snakemake: Snakemake) -> None:
+    """The workflow trains the runs and gives a verdict on every claim; a second call has nothing to do.
+
+    After an edit of a threshold, the table of verdicts and the figure of effects are made again, without training.
+    """
+    own = {"changes": TINY_CLAIMS, "settings": ("wandb=disabled", "results=judged", "figures=judged_figures")}
+    snakemake("claims", **own)
+    found = pd.read_csv(project / "judged_figures" / "quick" / "claims" / "verdicts.csv")
+    assert set(found["id"]) == set(config.read_yaml(config.CONFIGS / "claims.yaml"))
+    assert "not run" not in set(found["verdict"])
+    assert (project / "judged_figures" / "quick" / "claims" / "effects.pdf").read_bytes().startswith(b"%PDF")
+    assert "Nothing to be done" in (again := snakemake("claims", **own)).stderr + again.stdout
+    with edited(project / "configs" / "claims.yaml", "between: [-0.5, 0.5]", "between: [-0.4, 0.4]"):
+        assert waiting(snakemake("claims", "-n", **own)) == {"claims", "claims_effects", "claims_verdicts"}
+
+
+def test_bad_settings_are_one_line(snakemake: Snakemake) -> None:
+    """An invalid setting ends the workflow before it starts, and one line says what is wrong."""
+    done = snakemake("-n", settings=("scale=huge",), fails=True)
+    lines = [line for line in done.stderr.splitlines() if not line.startswith("Using workflow specific profile")]
+    assert len(lines) == 1
+    assert lines[0].startswith("unlocked: scale = 'huge'")
+
+
+@pytest.mark.parametrize(
+    ("values", "words"),
+    [
+        ({"scael": "quick"}, ["scael", "scale"]),
+        ({"device": 3}, ["runtime.device = '3'", "cuda"]),
+        ({"threads": 0}, ["runtime.threads = 0"]),
+        ({"channels_last": "maybe"}, ["runtime.channels_last = 'maybe'"]),
+        ({"wandb_upload": "maybe"}, ["wandb_upload = 'maybe'", "true or false"]),
+        ({"results": ["a"]}, ["results = ['a']", "text"]),
+        ({"set": 3}, ["set = 3", "list of texts"]),
+        ({"scale": "huge"}, ["scale = 'huge'", "quick"]),
+        ({"results": "a{b}"}, ["results = 'a{b}'"]),
+        ({"figures": "{b"}, ["figures = '{b'"]),
+    ],
+)
+def test_settings_that_cannot_work_are_refused(values: dict[str, object], words: list[str]) -> None:
+    """The one-line error has the setting, its value and what is allowed."""
+    with pytest.raises(SystemExit) as caught:
+        rules.Setup.read_or_exit(values)
+    assert "\n" not in str(caught.value)
+    assert all(word in str(caught.value) for word in words), str(caught.value)
+
+
+def test_options_round_trip() -> None:
+    """The options that the workflow gives to its jobs lead to the same plan in the job.
+
+    Snakemake passes `true` on as text, which is converted.
+    """
+    values = {"set": "seeds=[3] acid.workers=[4,8]", "threads": 2, "channels_last": "true", "wandb_upload": "true"}
+    setup = rules.Setup.read_or_exit(values)
+    assert setup.wandb_upload is True
+    again = cli.read_plan(cli.parser().parse_args(["train", *shlex.split(setup.options())]))
+    assert "--runtime" not in setup.options(runtime=False)
+    assert list(again.runs) == list(setup.plan.runs)
+    assert {run.runtime.threads for run in again.runs.values()} == {2}
+    assert {getattr(run.runtime, "channels_last", None) for run in again.runs.values()} == {None, True}
+
+
+def test_every_item_has_its_files() -> None:
+    setup = rules.Setup.read_or_exit({"set": "seeds=[0]", "device": "cpu"})
+    files = rules.files_of_items(setup)
+    assert len(files) == len(set(files)) == sum(len(item.suffixes) for item in setup.plan.items.values())
+    for group in (*PAPERS, CLAIMS):
+        assert rules.files_of_items(setup, group) == [f for f in files if f"/{group}/" in f]
+
+
+def test_runs_of_processes() -> None:
+    """The pattern for runs with one process per worker matches exactly these runs."""
+    setup = rules.Setup.read_or_exit({"set": "seeds=[0]"})
+    pattern = rules.runs_of_processes(setup)
+    tasks = {name: rules.resources_of(run).tasks for name, run in setup.plan.runs.items()}
+    assert (
+        {name for name in tasks if re.fullmatch(pattern, name)} == {name for name in tasks if tasks[name] > 1} != set()
+    )
+
+
+def test_versions_are_pinned() -> None:
+    """All packages have exact versions, the same for conda and pip; torch and torchvision are a compatible pair."""
+    lines = (config.ROOT / "requirements.lock").read_text().splitlines()
+    lock = [line for line in lines if line and not line.startswith("#")]
+    assert all(re.match(r"[\w.-]+==[\w.]+( ;.*)?$", line) for line in lock)
+    assert {"torch==2.14.1", "torchvision==0.29.1"} <= set(lock)
+    conda = yaml.safe_load((config.ROOT / "environment.yml").read_text())["dependencies"]
+    assert [part["pip"] for part in conda if isinstance(part, dict)] == [lock]
+
+
+def test_the_gate_runs_the_test_command_of_the_readme() -> None:
+    assert "python3 reproduce.py test" in (config.ROOT / "README.md").read_text()
+    assert (config.ROOT / ".ci" / "run").read_text().rstrip().endswith("python3 reproduce.py test")
