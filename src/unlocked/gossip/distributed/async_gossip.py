@@ -45,9 +45,11 @@ class AsyncGossip:
     Args:
         model: the model that this worker trains. All workers start with rank 0's parameters and buffers.
         optimizer: its optimiser; if several optimisers train the model, the one that makes its step last.
-        graph: a name in `topology.GRAPHS`, or a graph over the ranks, whose edges can have an integer `weight`.
+        graph: ring, complete, exponential, hypercube, torus, star, path or erdos_renyi; or a graph over the ranks, in
+            which an edge with `weight=2` counts as two. A ring of two workers is a pair.
         rate: mean number of averagings per worker and gradient that is aimed at; slow links deliver fewer.
-        wait: whether steps wait for the averagings, so that `rate` is delivered on any link.
+        wait: whether steps wait for the averagings, while more than those of two gradients are due, so that
+            `rate` is delivered on any link.
         compression: bits per value between hosts: 16, 8 or 4. None sends exact values.
         momentum: whether to use the momentum of A²CiD²; False is plain gossip, without an auxiliary variable.
         strength: factor on the graph's constant chi1; below 1, the momentum is weaker.
@@ -58,7 +60,7 @@ class AsyncGossip:
         workers: final number of workers if some `join` later; None means the size of the group.
         every: number of steps whose total change is added to x at once, and which count as one gradient.
         outer: function that creates an optimiser for x, which gets the model's change as a gradient.
-        log: function that is called with the numbers in `statistics()` every `log_every` steps.
+        log: function that is called with the numbers in `statistics()` every `log_every` steps, e.g. `wandb.log`.
 
     Raises:
         SettingError: if gossip cannot work with these arguments, or if they differ between ranks.
@@ -327,7 +329,19 @@ class AsyncGossip:
         return len(verdict.ranks), mean
 
     def statistics(self) -> dict[str, Any]:
-        """Return this worker's statistics so far. docs/async_gossip.md explains them."""
+        """Return this worker's statistics so far.
+
+        - `steps`, `averagings`: their numbers. `peers`: averagings with each neighbour, by rank.
+        - `owed`: averagings that are due and not yet made.
+        - `rate_share`: the part of `rate` that the slowest link of any worker has recently delivered.
+        - `lost`, `failed`: workers that have left, and neighbours whose link is down; the reasons by rank.
+        - `seconds_waited`: in `step`, `average_` and `mean`.
+        - `gradient_seconds`: the unit of time, the mean over all workers of the time between two steps. Until the
+          service has sent it, this worker's own. The first gradient, and the first after `average_`, do not count.
+        - `consensus_distance`: mean squared distance of the workers from their mean, when this one last received it.
+        - `peer_distance`: squared distance to the last neighbour, before the averaging.
+        - `gossip`: "runs", "alone" (one process), or the reason why it has stopped.
+        """
         with self._changed:
             peers = self._averaging.asked + self._averaging.answered
             return {
@@ -346,7 +360,7 @@ class AsyncGossip:
             }
 
     def state_dict(self) -> dict[str, Any]:
-        """Return this worker's state, to be saved together with the states of its model and optimiser."""
+        """Return this worker's x, x̃, counters, buffers and outer optimiser's state, to be saved with its model's."""
         with contextlib.suppress(SettingError):  # saving is possible even if training is not
             self._steps.check()
         own = self._averaging

@@ -200,10 +200,10 @@ class Averaging:
         self.threads.append(start_thread(admit, self.listener, lambda sock: self._welcome(sock, server=True)))
         return int(self.listener.getsockname()[1])
 
-    def meet(self, places: dict[int, tuple[str, int]]) -> None:
-        """Connect, once, to the neighbours in `places` (host and port by rank) that have a lower rank."""
+    def meet(self, places: dict[int, tuple[str, int]], late: bool = False) -> None:
+        """Connect, once, to the neighbours in `places` (host and port by rank): those of lower rank, all if `late`."""
         for peer in sorted(places.keys() & self._weights.keys()):
-            if peer < self.rank:
+            if peer < self.rank or late:
                 self._dial(places[peer], self.timeout)
 
     def locate(self, peer: int, place: tuple[str, int] | None) -> None:

@@ -148,6 +148,11 @@ class Watch:
         self.accept(self._known)
         return None
 
+    def check(self) -> None:
+        """Raise `SettingError` if new parameters are trained, or if known ones have changed their dtype or device."""
+        if self.grown() is not None:
+            raise SettingError("model", "its trained parameters", "must be those that it had")
+
 
 class ModelVectors(Vectors):
     """The vectors of a worker that trains a model. `read` contains the values that the model last received."""
