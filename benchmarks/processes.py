@@ -1,6 +1,6 @@
 """Measures the `processes` engine, which trains with one process per worker.
 
-Run `python benchmarks/processes.py` on an otherwise idle machine; it takes ten minutes. It writes
+Run `python benchmarks/processes.py` on an otherwise idle machine; it takes six minutes. It writes
 `benchmarks/results/processes.json` and `processes.md`: the cost of gossip between real processes, its gain over
 all-reduce, and how well averagings per gradient and consensus distance agree with those of the virtual engine. Times
 are wall-clock times, because they have to include waiting.
@@ -14,10 +14,12 @@ import json
 import multiprocessing
 import os
 import socket
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from multiprocessing import forkserver
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -243,8 +245,9 @@ def share(line: socket.socket, worker: int, x: torch.Tensor, count: int) -> floa
 
 LAYERS = 4
 WIDTH = 512
+WARM_UP = 2  # gradients of a first turn, which does not count
 BUCKET_MB = 1  # gradients reduced together: those of one layer, so that this overlaps with the other layers' passes
-CASES = tuple(itertools.product((PAIR, WAITERS), (1.0, 2.0)))  # number of workers, slowdown factor of one of them
+CASES = ((PAIR, 1.0), (PAIR, 2.0), (WAITERS, 1.0))  # number of workers, slowdown factor of one of them
 
 
 class Device(nn.Module):
@@ -284,22 +287,25 @@ def loop(folder: str, rank: int, workers: int, slow: float, turns: int, gradient
     dist.init_process_group("gloo", init_method=f"file://{folder}/store", rank=rank, world_size=workers)
     seconds = 1e-3 * WAIT_MILLISECONDS / LAYERS * (slow if rank == 0 else 1.0)
     found = []
-    for _ in range(turns + 1):
+    for length in (WARM_UP, *[gradients] * turns):
         model = nn.Sequential(*(Device(seconds) for _ in range(LAYERS)))
         parallel = DistributedDataParallel(model, bucket_cap_mb=BUCKET_MB)
         optimizer = torch.optim.SGD(model.parameters(), lr=1e-3, momentum=0.9)
         gradients_until(parallel, optimizer.step, lambda count: count < 3)  # in these it rearranges its buckets
         dist.barrier()
         begun = time.perf_counter()
-        gradients_until(parallel, optimizer.step, lambda count: count < gradients)
+        gradients_until(parallel, optimizer.step, lambda count, length=length: count < length)
         took = time.perf_counter() - begun
         with AsyncGossip(model, optimizer, graph="complete") as gossip:
             gradients_until(model, gossip.step, lambda count: count < 3)
             dist.barrier()
-            end = time.perf_counter() + took
+            before = gossip.statistics()["averagings"]
+            begun = time.perf_counter()
+            end = begun + took
             done = gradients_until(model, gossip.step, lambda _, end=end: time.perf_counter() < end)
+            in_time = done * took / (time.perf_counter() - begun)  # the last gradient ends later
             told: list[Any] = [None] * workers
-            dist.all_gather_object(told, (done, gossip.statistics()["averagings"]))
+            dist.all_gather_object(told, (in_time, gossip.statistics()["averagings"] - before))
         found.append((took, *map(sum, zip(*told, strict=True))))
     if rank == 0:
         Path(folder, "found.json").write_text(json.dumps(found[1:]))
@@ -376,14 +382,23 @@ def agreement(graph: str, rate: float, seeds: int, results: Path) -> pages.Rows:
     ]
 
 
+def start_fork_server() -> None:
+    """Import once what every worker would. Otherwise starting the workers takes longer than all measurements."""
+    heavy = [name for name in sys.modules if name.startswith(("unlocked", "scipy"))]
+    forkserver.set_forkserver_preload(["torch._dynamo", *heavy])
+    os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # as the engine does before it starts this server
+    forkserver.ensure_running()
+
+
 def measure(options: argparse.Namespace) -> dict[str, pages.Rows]:
     """Measure all tables of the page."""
+    start_fork_server()
     numbers = ratios(pages.Options(turns=options.turns))
     with tempfile.TemporaryDirectory() as folder:
         cases = [agreement(*case, options.seeds, Path(folder)) for case in itertools.product(GRAPHS, RATES)]
     return {
         "ratios": pages.meant(numbers, MEANINGS),
-        "beside": beside(options.turns, GRADIENTS // 8),
+        "beside": beside(options.loop_turns, options.loop_gradients),
         "agreement": [row for rows in cases for row in rows],
     }
 
@@ -400,7 +415,8 @@ Written by `python benchmarks/processes.py`. {{environment}}. Wall-clock times.
 
 An ordinary training loop by the wrapper, which overlaps backward passes with its all-reduce, and by `AsyncGossip` for
 the same time, in turns; {LAYERS} layers of {WIDTH} by {WIDTH}, whose gradients leave the processor free for
-{WAIT_MILLISECONDS:g} ms. Complete graph, one communication per gradient.
+{WAIT_MILLISECONDS:g} ms. Complete graph, one communication per gradient. Medians of {{loop_turns}} turns of
+{{loop_gradients}} gradients per worker.
 
 {{beside}}
 
@@ -416,4 +432,4 @@ second half.
 """
 
 if __name__ == "__main__":
-    pages.write("processes", TEXT, measure, turns=7, seeds=3)
+    pages.write("processes", TEXT, measure, turns=5, seeds=3, loop_turns=3, loop_gradients=20)
