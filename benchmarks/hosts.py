@@ -7,11 +7,12 @@ packet leaves them. Needs Linux, root and iproute2. A gradient is mostly sleep, 
 from __future__ import annotations
 
 import contextlib
-import ctypes
+import importlib
 import itertools
 import logging
 import multiprocessing
 import os
+import resource
 import signal
 import subprocess
 import tempfile
@@ -19,10 +20,12 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from datetime import timedelta
 from logging.handlers import BufferingHandler
 from pathlib import Path
 from typing import Any
 
+import delay
 import psutil
 import torch
 import torch._dynamo  # optimisers import it; here that happens once, before the hosts are forked
@@ -41,7 +44,9 @@ INPUTS = 768
 CLASSES = 10
 LOOKS = 20  # times at which a host's model and counters are noted, after the start
 PATIENCE = 150.0  # seconds that hosts may need to start, or to end after their time
+LIGHTHOUSE = 29510  # port of torchft's service on host 0
 NAMES = itertools.count()
+FORK = multiprocessing.get_context("fork")
 Data = tuple[Tensor, Tensor]  # images (n, INPUTS) and labels
 
 
@@ -49,7 +54,7 @@ Data = tuple[Tensor, Tensor]  # images (n, INPUTS) and labels
 class Job:
     """One run."""
 
-    method: str  # none, ddp, fp16, powersgd, local or gossip
+    method: str  # none, ddp, fp16, powersgd, local, diloco or gossip
     mbit: tuple[float, ...]  # of each host's link, in each direction
     seconds: float
     options: dict[str, Any] = field(default_factory=dict)  # of the method
@@ -57,7 +62,7 @@ class Job:
     seed: int = 0
     width: int = 64  # of the perceptron's hidden layer
     gradient: float = 0.2  # seconds
-    milliseconds: float = 0.0  # added to each packet's way
+    milliseconds: float = 0.0  # added to each packet's way from host to host
     average: bool = False  # whether gossip ends with `average_`
     mean_at: float | None = None  # time at which host 0 calls `mean`
     events: tuple[tuple[float, str, int], ...] = ()  # time; "cut", "mend" or "kill"; host
@@ -77,7 +82,7 @@ def configure(tool: str, namespace: str | None, *lines: str) -> None:
 
 
 @contextlib.contextmanager
-def network(hosts: int) -> Iterator[tuple[str, list[str]]]:
+def network(hosts: int, milliseconds: float = 0.0) -> Iterator[tuple[str, list[str]]]:
     """Create the namespaces of a bridge and its hosts. Afterwards, end the processes in them and remove them."""
     bridge = f"unlocked-{os.getpid()}-{next(NAMES)}"
     names = [f"{bridge}-{rank}" for rank in range(hosts)]
@@ -85,9 +90,16 @@ def network(hosts: int) -> Iterator[tuple[str, list[str]]]:
         configure("ip", None, *(f"netns add {name}" for name in (bridge, *names)))
         configure("ip", bridge, "link add name br0 type bridge", "link set br0 up")
         for rank, name in enumerate(names):
-            cable = f"link add name p{rank} type veth peer name eth0 netns {name}"
-            configure("ip", bridge, cable, f"link set p{rank} master br0 up")
+            if milliseconds:
+                configure("ip", bridge, f"tuntap add p{rank} mode tap")
+                configure("ip", name, "tuntap add eth0 mode tap")
+            else:
+                configure("ip", bridge, f"link add name p{rank} type veth peer name eth0 netns {name}")
+            configure("ip", bridge, f"link set p{rank} master br0 up")
             configure("ip", name, "link set lo up", f"addr add 10.0.0.{rank + 1}/24 dev eth0", "link set eth0 up")
+        if milliseconds:  # a packet passes two cables
+            cables = [((bridge, f"p{rank}"), (name, "eth0")) for rank, name in enumerate(names)]
+            FORK.Process(target=delay.carry, args=(cables, milliseconds / 2000), daemon=True).start()
         yield bridge, names
     finally:
         for name in (*names, bridge):
@@ -104,27 +116,64 @@ def limit(bridge: str, names: list[str], job: Job) -> None:
         bucket = f"root handle 1: tbf rate {1000 * mbit:.0f}kbit burst {burst} limit {burst + 6250 * mbit + 32000:.0f}"
         configure("tc", name, f"qdisc add dev eth0 {bucket}")
         configure("tc", bridge, f"qdisc add dev p{rank} {bucket}")
-        if job.milliseconds:
-            configure("tc", name, f"qdisc add dev eth0 parent 1:1 netem delay {job.milliseconds}ms")
-
-
-def can_delay() -> bool:
-    """Return whether the kernel can add latency."""
-    with network(1) as (bridge, names):
-        try:
-            limit(bridge, names, Job("none", (1.0,), 0.0, milliseconds=1.0))
-        except subprocess.CalledProcessError:
-            return False
-    return True
 
 
 # A host
+
+
+def import_torchft() -> None:
+    """Import torchft, if it is installed, once for all hosts."""
+    os.environ.setdefault("RUST_LOG", "error")
+    with contextlib.suppress(ModuleNotFoundError):
+        importlib.import_module("torchft.local_sgd")
+
+
+def start_diloco(
+    model: nn.Module, optimizer: Any, period: int, overlap: int, outer_momentum: float
+) -> Callable[[], Any]:
+    """Let torchft's DiLoCo follow the optimiser's steps. Its all-reduce runs beside the last `overlap` of a period.
+
+    Returns a function that does nothing but keep its services alive.
+    """
+    import torchft
+    from torchft.coordination import LighthouseServer
+    from torchft.local_sgd import DiLoCo
+
+    rank = dist.get_rank()
+    size = dist.get_world_size()
+    here = f"10.0.0.{rank + 1}"
+    lighthouse = None if rank else LighthouseServer(f"{here}:{LIGHTHOUSE}", size, heartbeat_timeout_ms=60_000)
+    dist.barrier()
+    store = dist.TCPStore("127.0.0.1", 0, is_master=True, wait_for_workers=False)
+    manager = torchft.Manager(
+        torchft.ProcessGroupGloo(),
+        load_state_dict=None,
+        state_dict=None,
+        min_replica_size=size,
+        use_async_quorum=False,
+        rank=0,
+        world_size=1,
+        store_addr=here,
+        store_port=store.port,
+        lighthouse_addr=f"http://10.0.0.1:{LIGHTHOUSE}",
+        replica_id=str(rank),
+        hostname=here,
+        heartbeat_interval=timedelta(seconds=5),  # ten a second, the default, would take a part of host 0's link
+        init_sync=False,
+    )
+    manager.start_quorum()  # connects the hosts before the time runs
+    outer = torch.optim.SGD(model.parameters(), lr=0.7, momentum=outer_momentum, nesterov=True)
+    streaming = {"fragment_sync_delay": overlap, "fragment_update_alpha": 0.5 if overlap else 0.0}
+    DiLoCo(manager, [model], optimizer, outer, period, pin_memory=False, **streaming).__enter__()
+    return lambda: (lighthouse, store)
 
 
 def prepared(job: Job, model: nn.Module, optimizer: Any) -> tuple[nn.Module, Callable[[], Any], AsyncGossip | None]:
     """Return the module to call, what to do after each step of the optimiser, and the gossip if there is one."""
     if job.method == "gossip":
         return model, lambda: None, AsyncGossip(model, optimizer, seed=job.seed, **job.options)
+    if job.method == "diloco":
+        return model, start_diloco(model, optimizer, **job.options), None
     if job.method == "local":
         averager = PeriodicModelAverager(job.options["period"], warmup_steps=job.options["period"] - 1)
         return model, lambda: averager.average_parameters(model.parameters()), None
@@ -137,20 +186,26 @@ def prepared(job: Job, model: nn.Module, optimizer: Any) -> tuple[nn.Module, Cal
     return module, lambda: None, None
 
 
+def thread_seconds() -> tuple[float, float, float]:
+    """Return the CPU seconds of the main thread and of all others, and how long the former has waited for a core."""
+    running, waiting, _ = (1e-9 * int(word) for word in Path("/proc/self/schedstat").read_text().split())
+    return running, time.process_time() - running, waiting
+
+
 class Host:
     """One worker of a job, in its own process. It leaves its measurements in a file of the job's folder."""
 
-    def __init__(self, job: Job, rank: int, folder: Path, data: Data) -> None:
+    def __init__(self, job: Job, rank: int, folder: Path, data: Data, models: bool) -> None:
+        """`models`: whether to note the model at each look."""
         self.job = job
         self.rank = rank
         self.folder = folder
+        self.models = models
         self.images, self.labels = (part[rank :: len(job.mbit)] for part in data)
-        self.found: dict[str, Any] = {"steps": [], "models": [], "sent": [], "statistics": []}
+        self.found: dict[str, Any] = {"steps": [], "models": [], "sent": [], "statistics": [], "times": []}
 
     def run(self, namespace: str) -> None:
-        with open(f"/run/netns/{namespace}") as file:
-            if ctypes.CDLL(None).setns(file.fileno(), 0):
-                raise OSError(f"cannot enter {namespace}")
+        delay.enter(namespace)
         os.environ["GLOO_SOCKET_IFNAME"] = "eth0"
         Memory.opened = lambda *_: None  # hosts share no memory
         self.log = BufferingHandler(10_000)
@@ -209,13 +264,16 @@ class Host:
         """Note model and counters at fixed times, also while the training waits."""
         for look in range(LOOKS + 1):
             time.sleep(max(0.0, self.job.seconds * look / LOOKS - self.now()))
-            self.found["models"].append(parameters_to_vector(self.model.parameters()).detach())
+            if self.models:
+                self.found["models"].append(parameters_to_vector(self.model.parameters()).detach())
+            self.found["times"].append(thread_seconds())
             self.found["sent"].append(psutil.net_io_counters(pernic=True)["eth0"].bytes_sent)
             self.found["statistics"].append(self.gossip and self.gossip.statistics())
         if not self.job.average:
             self.save()
 
     def save(self) -> None:
+        self.found["peak"] = 1024 * resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
         found = self.found | {"steps": [*self.found["steps"]], "said": [one.getMessage() for one in self.log.buffer]}
         torch.save(found, self.folder / f"new-{self.rank}")
         (self.folder / f"new-{self.rank}").rename(self.folder / f"found-{self.rank}")
@@ -227,16 +285,15 @@ class Host:
 class Run:
     """A job whose hosts have been started. `stack` ends them."""
 
-    def __init__(self, job: Job, data: Data, stack: contextlib.ExitStack) -> None:
+    def __init__(self, job: Job, data: Data, models: bool, stack: contextlib.ExitStack) -> None:
         self.job = job
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.events = sorted(job.events)
         self.killed = set()
         self.begun = 0.0
-        self.bridge, self.names = stack.enter_context(network(len(job.mbit)))
-        fork = multiprocessing.get_context("fork")
+        self.bridge, self.names = stack.enter_context(network(len(job.mbit), job.milliseconds))
         self.processes = [
-            fork.Process(target=Host(job, rank, self.folder, data).run, args=(name,), daemon=True)
+            FORK.Process(target=Host(job, rank, self.folder, data, models).run, args=(name,), daemon=True)
             for rank, name in enumerate(self.names)
         ]
         for process in self.processes:
@@ -277,10 +334,10 @@ class Run:
         return {rank: torch.load(self.folder / f"found-{rank}") for rank in ranks} if self.has("found") else None
 
 
-def run(jobs: Sequence[Job], data: Data) -> tuple[list[dict[int, dict[str, Any]] | None], float]:
+def run(jobs: Sequence[Job], data: Data, models: bool = False) -> tuple[list[dict[int, dict[str, Any]] | None], float]:
     """Run jobs at the same time, each in its own network. Return `Run.found` of each, and the machine's use of CPU."""
     with contextlib.ExitStack() as stack:
-        runs = [Run(job, data, stack) for job in jobs]
+        runs = [Run(job, data, models, stack) for job in jobs]
         deadline = time.monotonic() + PATIENCE
         while not all(one.has("ready") for one in runs):
             if time.monotonic() > deadline or not all(p.is_alive() for one in runs for p in one.processes):

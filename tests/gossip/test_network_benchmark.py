@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -31,8 +32,8 @@ def test_the_page_is_that_of_the_recorded_runs(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux" or os.geteuid() != 0 or not shutil.which("tc"), reason="needs root and tc")
 def test_kills_and_cuts_between_hosts(tmp_path: Path) -> None:
-    """No worker hangs, and none ends with another model than the rest without a warning."""
-    ends = page(tmp_path, "--stages", "chaos", "--disturbed", "4", "--together", "2").partition("## Kills and cuts")[2]
-    assert "one final model" in ends or "all workers are told" in ends
+    """No worker hangs. With the default timeout all end with one model; with a short one, any exception is told."""
+    ends = page(tmp_path, "--stages", "chaos", "--disturbed", "4", "--together", "4").partition("## Kills and cuts")[2]
+    assert re.search(r"\| +60 \| one final model +\| +4 \|", ends)
     assert "hangs" not in ends
     assert "without a warning" not in ends

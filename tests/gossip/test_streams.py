@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import math
 import random
+import socket
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -11,6 +13,7 @@ from links import hosts
 
 from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Delivery
+from unlocked.gossip.distributed.streams import Stream
 from unlocked.gossip.distributed.vectors import Vectors
 from unlocked.gossip.momentum import Constants
 
@@ -149,6 +152,17 @@ def test_a_silent_link_is_given_up_and_comes_back() -> None:
         pair.average(2)
         assert not any(worker.failed for worker in pair.workers)
         assert_same(pair.total(), before)
+
+
+def test_fewer_bytes_than_a_batch_are_progress() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as far:
+        with listener.accept()[0] as near:
+            stream = Stream(SimpleNamespace(timeout=0.08), 1, near, SimpleNamespace(vectors=None), 1.0)
+            far.sendall(b"few")
+            near.recv(1, socket.MSG_PEEK)  # they have arrived
+            assert stream._read_some(memoryview(bytearray(1000))) == 3
+            with pytest.raises(TimeoutError):
+                stream._read_some(memoryview(bytearray(1000)))
 
 
 @pytest.mark.long
