@@ -155,14 +155,14 @@ def test_a_silent_link_is_given_up_and_comes_back() -> None:
 
 
 def test_fewer_bytes_than_a_batch_are_progress() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as far:
-        with listener.accept()[0] as near:
-            stream = Stream(SimpleNamespace(timeout=0.08), 1, near, SimpleNamespace(vectors=None), 1.0)
-            far.sendall(b"few")
-            near.recv(1, socket.MSG_PEEK)  # they have arrived
-            assert stream._read_some(memoryview(bytearray(1000))) == 3
-            with pytest.raises(TimeoutError):
-                stream._read_some(memoryview(bytearray(1000)))
+    listener = socket.create_server(("127.0.0.1", 0))
+    with listener, socket.create_connection(listener.getsockname()) as far, listener.accept()[0] as near:
+        stream = Stream(SimpleNamespace(timeout=0.08), 1, near, SimpleNamespace(vectors=None), 1.0)
+        far.sendall(b"few")
+        near.recv(1, socket.MSG_PEEK)  # they have arrived
+        assert stream._read_some(memoryview(bytearray(1000))) == 3
+        with pytest.raises(TimeoutError):
+            stream._read_some(memoryview(bytearray(1000)))
 
 
 @pytest.mark.long
