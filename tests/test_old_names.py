@@ -17,8 +17,11 @@ from unlocked.planning.plan import Job, Plan
 from unlocked.store import integrity
 
 LISTS = sorted((Path(__file__).parent / "stored").glob("*/names.txt"))
-# Lost before 9c7547b: the insides of AsyncGossip's protocol, a filter's state and a separator in the README's table.
-GONE = ("unlocked.gossip.distributed.", "unlocked.artifact.progress:Brief.told", "unlocked.report.docs:WORKERS")
+EXCEPTIONS = (
+    "unlocked.gossip.distributed.client:Client.",  # its old calls depend on the instance: gossip/test_earlier_calls.py
+    "unlocked.gossip.distributed.server:Mean.",  # gone: it summed the vectors that no longer pass through the service
+    "unlocked.artifact.progress:Brief.told",  # gone: the state of a filter
+)
 
 
 def find_loss(line):
@@ -44,7 +47,9 @@ def find_loss(line):
 @pytest.mark.parametrize("path", LISTS, ids=lambda path: path.parent.name)
 def test_every_name_takes_its_arguments(path):
     lines = [
-        line for line in path.read_text().splitlines() if path.parent.name != "f06cba4" or not line.startswith(GONE)
+        line
+        for line in path.read_text().splitlines()
+        if path.parent.name != "f06cba4" or not line.startswith(EXCEPTIONS)
     ]
     assert not [*filter(None, map(find_loss, lines))]
 

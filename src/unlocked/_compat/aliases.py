@@ -170,11 +170,17 @@ NAMES: dict[str, dict[str, str]] = {
     "gossip.distributed.async_gossip": {
         "kept_buffers": "_compat.removed.kept_buffers",
     },
+    "gossip.distributed.averaging": {
+        "GO": "_compat.removed.GO",
+    },
     "gossip.distributed.exchange": {
         "bytes_of": "_compat.removed.bytes_of",
     },
     "gossip.distributed.parameters": {
         "Worker": "ModelVectors",
+    },
+    "gossip.distributed.server": {
+        "CACHED": "_compat.removed.CACHED",
     },
     "gossip.distributed.wire": {
         "exactly": "recv_exact",

@@ -1,7 +1,11 @@
-"""Helpers of gossip that earlier releases had and today's code no longer uses."""
+"""Helpers and constants that earlier releases had and today's code no longer uses."""
 
 import torch
 from torch import Tensor, nn
+
+GO = b"g"
+CACHED = 2**16
+WORKERS = ", n = "
 
 
 def kept_buffers(module: nn.Module) -> list[tuple[str, Tensor]]:

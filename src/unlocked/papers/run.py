@@ -318,7 +318,8 @@ class Run(Settings):
     @functools.cached_property
     def pieces(self) -> dict[str, str]:
         """Digests of the pieces of code that decide the run's results, by name."""
-        return fingerprint.parts(*self.entries, **self.code_behind, classes=_list_classes(type(self)))
+        kind: type = type(self)
+        return fingerprint.parts(*self.entries, **self.code_behind, classes=_list_classes(kind))
 
     @functools.cached_property
     def code(self) -> str:

@@ -123,7 +123,7 @@ class AsyncGossip:
         self._distance = math.nan  # consensus distance in the last mean
         self._closing = self._sharing = False
         self._joining = _guest is not None  # if so, its weights go into no mean
-        self._steps = Steps(model, optimizer, self._vectors, self._advance, self._grow, within)
+        self._steps = Steps(model, optimizer, self._vectors, self._advance, within, self._grow)
         try:
             self._connect(group, rate, seed=seed, paced=wait, bits=bits)
         except BaseException:

@@ -33,8 +33,8 @@ class Steps:
         optimizer: torch.optim.Optimizer,
         vectors: ModelVectors,
         after: Callable[[bool], None],
-        grow: Callable[[list[Tensor]], None],
         within: dist.ProcessGroup | None = None,
+        grow: Callable[[list[Tensor]], None] = lambda _: None,
     ) -> None:
         """`grow` is called with the parameters to average when there are new ones.
 
