@@ -6,13 +6,16 @@ theme:
   name: material
   font: false # no requests to other servers
   features: [navigation.sections, toc.integrate]
-markdown_extensions: [admonition, tables, attr_list, pymdownx.superfences]
+markdown_extensions: [admonition, tables, attr_list, md_in_html, pymdownx.superfences]
 plugins: [search]
+hooks: [docs/mkdocs_hooks.py]
+exclude_docs: "*.py*"
+not_in_nav: paper_figures/
 validation:
   links: { not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn }
 nav:
   - index.md
-  - Results: [results.md, verdicts.md, costs.md, differences.md, artifact.md]
+  - Results: [gallery.md, results.md, verdicts.md, costs.md, differences.md, artifact.md]
   - Use: [install.md, data.md, cluster.md, tracking.md]
   - Methods: [async_gossip.md, forward_gradient.md]
   - Reference: [design.md, settings.md]

@@ -113,7 +113,9 @@ acid:
             evaluation.workers: never
         - grid: { <<: *short, method: baseline, graph: complete, rate: [1.0, 4.0, 16.0] }
     networks:
-      note: "Thinned: the convolutional nets are left out."
+      note: >
+        The perceptron has three times its best learning rate, which favours A²CiD². Thinned: the convolutional nets are
+        left out.
       caption: >
         Test accuracy and loss of the average of all ${acid.largest} workers on the ring, for a multilayer perceptron
         and a ResNet-18 with BatchNorm.
@@ -243,8 +245,12 @@ acid:
     clock: { law: gamma, variation: 0.1 }
     evaluation: { points: 10, train_limit: 2000, worker_images: 2000, recalibration_batches: 50 }
   claims: # the paper makes A2, A7, A11 and A12 for 64 workers; all but A2 and A7 are judged by the fastest net
-    A2: &many { values: { workers: 64 } }
-    A7: *many
+    A7: &many { values: { workers: 64 } }
+    A2: { <<: *many, note: "The perceptron of the limits has three times its best learning rate, which favours A²CiD²." }
+    A10:
+      needs:
+        - grid: { method: [baseline, acid], graph: ring, workers: 16, rate: 1.0, data.partition: iid }
+          regimes: [perceptron, conv, conv_clipped, batch_norm]
     # about a difference of only 0.2 percentage points: ten seeds left it undecided, `unlocked claims --power` gave 25
     A3:
       regimes: [perceptron]
@@ -328,19 +334,21 @@ forward_gradient:
     - when: { item: [table_8, table_10], space: activity }
     - when: { item: [table_8, table_10], guess: ntk }
     - when: { model.width: [2, 4] }
-  items: # ours have narrow auxiliary nets, except in `auxiliary_width`
+  items: # figure 4 and ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
     auxiliary_width:
       regimes: [one_rate]
-      note: With 32 hidden channels, only the guess in the weights has more than one seed.
+      note: "Thinned: with 32 hidden channels, only the guess in the weights."
       needs:
         - grid: { target: global, guess: global }
         - { grid: &learned { target: local, guess: local, auxiliary: cnn }, regimes: [narrow] }
         - { grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }, regimes: [narrow] }
-        - grid: { <<: *learned, seed: 0 }
         - grid: { <<: *local, space: weight }
-        - grid: { <<: *local, space: activity, seed: 0 }
-    accuracy_8_blocks:
+    figure_4:
       <<: &narrow { regimes: [narrow] }
+      note: "The auxiliary nets have 4 hidden channels instead of the paper's 32. Thinned: only cnn auxiliary nets."
+      needs: [{ grid: { <<: *local, space: activity } }]
+    accuracy_8_blocks:
+      <<: *narrow
       note: >
         The cnn auxiliary nets have 4 hidden channels instead of the paper's 32. Thinned: only the global target, and of
         the guesses only random and local.

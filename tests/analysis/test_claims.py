@@ -277,7 +277,7 @@ def test_exponents_of_graphs_have_the_interval_of_their_fit(quantity: str, power
     assert fit.low < fit.value < fit.high < fit.low + 0.1
     # the factor is that of a 95 % t interval with 2 degrees of freedom
     assert (fit.high - fit.value, fit.value - fit.low) == pytest.approx((4.302653 * fit.error,) * 2)
-    assert (fit.n, fit.note) == (4, "interval of a fit; n: graph sizes")
+    assert (fit.n, fit.note) == (4, "interval of a fit; seeds: graph sizes")
 
 
 def test_the_time_of_all_reduce_is_that_of_the_slowest_gradient_and_of_what_does_not_overlap() -> None:

@@ -66,7 +66,7 @@ COLUMNS = (
     "limit",
     *LATER,
 )
-HEADER = ("id", "statement", "effect [95 % interval]", "n", "claimed", "verdict")
+HEADER = ("id", "statement", "effect [95 % interval]", "seeds", "claimed", "verdict")
 IN_THE_PAPER = f"cells{PUBLISHED}"  # header of the column with the verdicts on the paper's own numbers
 KINDS = {  # prefix of a claim's sentence, by kind
     "published": "",
@@ -372,7 +372,7 @@ def as_text(rows: pd.DataFrame) -> str:
     for parts in by_claim(rows):
         lines.append(f"{parts[0]['id']}  {parts[0]['claim_verdict']}: {statement(parts[0])}")
         for part in parts:
-            text = "      {verdict}: {statistic}: {interval}, n = {n}, claimed {claimed}".format(**part)
+            text = "      {verdict}: {statistic}: {interval}, seeds: {n}, claimed {claimed}".format(**part)
             text += ", a limit" * bool(part["limit"])
             text += f" ({part['reason']})" * bool(part["reason"])
             lines.append(text + f"; in the paper {format_printed_verdict(part)}" * bool(part["printed_verdict"]))

@@ -395,7 +395,7 @@ def _fit_exponent(sizes: Sequence[int], values: Sequence[float]) -> Effect:
     error = max(float(fit.stderr), ROUNDING)
     low, high = scipy.stats.t.interval(CONFIDENCE, freedom, loc=fit.slope, scale=error)
     numbers = (float(fit.slope), float(low), float(high), len(sizes))
-    return Effect(*numbers, "interval of a fit; n: graph sizes", error=error, freedom=freedom)
+    return Effect(*numbers, "interval of a fit; seeds: graph sizes", error=error, freedom=freedom)
 
 
 @statistic(paired=False)

@@ -166,7 +166,8 @@ def compare_run(row: pd.Series, known: pd.DataFrame, level: float) -> tuple[str,
         return "same", ""
     shown = [key for key in METRICS if pd.notna(row[key]) or pd.notna(then[key])]
     changes = ", ".join(f"{key} {then[key]:.6g} -> {row[key]:.6g}" for key in shown)
-    if pd.notna(row["generation"]) and [str(row[key]) for key in MACHINE] == [str(then[key]) for key in MACHINE]:
+    is_alike = all(str(row[key]) == str(then[key]) for key in (*MACHINE, "data_sha256"))
+    if pd.notna(row["generation"]) and is_alike:
         return "differs", f", though the machine and the versions are alike: {changes}"
     if row["status"] == then["status"] == "diverged":
         return "agrees", ", as both diverged"

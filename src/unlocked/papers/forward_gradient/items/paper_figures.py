@@ -77,7 +77,8 @@ def losses_by_block(numbers: pd.DataFrame, _: Context) -> Canvas:
 
 
 def _losses(context: Context) -> pd.DataFrame:
-    return by_method(context.frames).curves(list(LOSSES), METHOD)
+    frames = by_method(context.frames)
+    return frames.assign(space=frames.column("space")).curves(list(LOSSES), METHOD)
 
 
 @drawn_from(_losses)
