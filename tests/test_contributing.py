@@ -61,7 +61,7 @@ def stripes(_root, _download, _verify):
 def wheels(context: Context) -> Figure:
     """Training loss on the wheel."""
     figure, axis = style.new(1, 1)
-    return Figure(figure, draw(context.frames, [(axis, "train_loss", "epoch")], ["method", "rate"], at_rate))
+    return Figure(figure, style.draw(context.frames, [(axis, "train_loss", "epoch")], ["method", "rate"], at_rate))
 ''',
     "src/unlocked/papers/forward_gradient/items/tables.py": '''
 

@@ -17,11 +17,14 @@ from unlocked.planning.plan import Job, Plan
 from unlocked.store import integrity
 
 LISTS = sorted((Path(__file__).parent / "stored").glob("*/names.txt"))
-EXCEPTIONS = (
-    "unlocked.gossip.distributed.client:Client.",  # its old calls depend on the instance: gossip/test_earlier_calls.py
-    "unlocked.gossip.distributed.server:Mean.",  # gone: it summed the vectors that no longer pass through the service
-    "unlocked.artifact.progress:Brief.told",  # gone: the state of a filter
-)
+EXCEPTIONS = {
+    "f06cba4": (
+        "unlocked.gossip.distributed.client:Client.",  # these depend on the instance: gossip/test_earlier_calls.py
+        "unlocked.gossip.distributed.server:Mean.",  # gone: it summed vectors that no longer pass through the service
+        "unlocked.artifact.progress:Brief.told",  # gone: the state of a filter
+    ),
+    "9c7547b": ("unlocked.gossip.distributed.steps:Steps.__init__",),  # has the order of f06cba4 again
+}
 
 
 def find_loss(line):
@@ -46,11 +49,7 @@ def find_loss(line):
 
 @pytest.mark.parametrize("path", LISTS, ids=lambda path: path.parent.name)
 def test_every_name_takes_its_arguments(path):
-    lines = [
-        line
-        for line in path.read_text().splitlines()
-        if path.parent.name != "f06cba4" or not line.startswith(EXCEPTIONS)
-    ]
+    lines = [line for line in path.read_text().splitlines() if not line.startswith(EXCEPTIONS[path.parent.name])]
     assert not [*filter(None, map(find_loss, lines))]
 
 

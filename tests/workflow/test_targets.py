@@ -23,7 +23,9 @@ def test_all_names_are_known() -> None:
     """The known names are the plan's figures and tables, their groups, and the rules that users call."""
     known = targets.list_targets(ROOT)
     items = list(Plan("quick").items)
-    assert {*items, *PAPERS, CLAIMS, "all", "report", "wandb_report", "snakemake_report", "pilot"} == set(known)
+    assert {*items, *PAPERS, CLAIMS, "all", "gallery", "report", "wandb_report", "snakemake_report", "pilot"} == set(
+        known
+    )
     assert len(known) == len(set(known))
 
 

@@ -308,6 +308,7 @@ NAMES: dict[str, dict[str, str]] = {
         "QUOTED": "_compat.readme_tables.QUOTED",
         "TABLES": "_compat.readme_tables.TABLES",
         "WITH_OWN_RATES": "_compat.readme_tables.WITH_OWN_RATES",
+        "WORKERS": "_compat.removed.WORKERS",
         "accuracies": "_compat.readme_tables.accuracies",
         "by_data": "_compat.readme_tables.by_data",
         "by_guess": "_compat.readme_tables.by_guess",

@@ -148,7 +148,7 @@ def shared(longest: Sequence[int]) -> str:
 def render(table: Table, caption: str, label: str) -> str:
     """Return LaTeX code for a table with booktabs rules and its notes in small print. Its label is `tab:<label>`."""
     table = table.narrow()
-    longest = [max(map(len, cells)) for cells in zip(*table.rows, strict=True)]
+    longest = [max(map(len, [*cells, *name.split()])) for name, *cells in zip(table.columns, *table.rows, strict=True)]
     breaks = len(table.rows) > ROWS
     return (LONG if breaks else FLOAT).substitute(
         caption=rf"\caption{{{text(caption)}}}",

@@ -149,7 +149,8 @@ def write_headline(scales: Scales, paper: str) -> str:
     text = f"### {PAPERS[paper].short}\n\n{sum_up_claims(sources, paper)}\n\n{table}"
     if paper == "acid" and not headline.compare_acid(sources, max(headline.WORKERS))["A²CiD²"].runs:
         text += (
-            "\n\nThe paper's main case, 64 workers, is not run yet. With 16 it shows no gain and no gap to all-reduce."
+            "\n\nThe paper's main case, 64 workers, is not run yet. "
+            "With 16, the paper shows no gain and no gap to all-reduce."
         )
     return text
 
