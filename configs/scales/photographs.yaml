@@ -334,21 +334,18 @@ forward_gradient:
     - when: { item: [table_8, table_10], space: activity }
     - when: { item: [table_8, table_10], guess: ntk }
     - when: { model.width: [2, 4] }
-  items: # figure 4 and ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
+  items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
     auxiliary_width:
       regimes: [one_rate]
-      note: "Thinned: with 32 hidden channels, only the guess in the weights."
+      note: "Thinned: with 32 hidden channels, one seed in the activities and no local learning."
       needs:
         - grid: { target: global, guess: global }
         - { grid: &learned { target: local, guess: local, auxiliary: cnn }, regimes: [narrow] }
         - { grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }, regimes: [narrow] }
         - grid: { <<: *local, space: weight }
-    figure_4:
-      <<: &narrow { regimes: [narrow] }
-      note: "The auxiliary nets have 4 hidden channels instead of the paper's 32. Thinned: only cnn auxiliary nets."
-      needs: [{ grid: { <<: *local, space: activity } }]
+        - grid: { <<: *local, space: activity, seed: 0 }
     accuracy_8_blocks:
-      <<: *narrow
+      <<: &narrow { regimes: [narrow] }
       note: >
         The cnn auxiliary nets have 4 hidden channels instead of the paper's 32. Thinned: only the global target, and of
         the guesses only random and local.
