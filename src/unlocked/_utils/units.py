@@ -1,6 +1,8 @@
-"""Formats durations, sizes and counts for people. Imports nothing, because every command that prints uses it."""
+"""Formats durations, sizes, counts and lists for people. Imports little, because every command that prints uses it."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 
 def human_time(seconds: float) -> str:
@@ -24,3 +26,9 @@ def human_bytes(count: float) -> str:
 def plural(count: int, noun: str) -> str:
     """Format a count with its noun, e.g. `1 run`, `2 runs`."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def join_words(words: Iterable[str]) -> str:
+    """Return words as a list in a sentence: `a, b and c`."""
+    *others, last = words
+    return f"{', '.join(others)} and {last}" if others else last

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from fractions import Fraction
 
+from unlocked._utils.units import join_words
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning.config import Scale, load_scale
@@ -42,10 +43,10 @@ def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale)
     nets = [net for run in runs if (net := run.network)]
     titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
     widths = [str(Fraction(width).limit_denominator(999)) for width in sorted({net.width for net in nets})]
-    width = f" at width {_join(widths)}" * (widths != ["1"])
+    width = f" at width {join_words(widths)}" * (widths != ["1"])
     epochs = sorted({epochs for run in runs if (epochs := run.get("optim.epochs"))})
-    length = f"{_join(f'{one:g}' for one in epochs)} epoch{'s' * (epochs != [1])}"
-    ours = f"{_describe_data(runs)}, {_join(titles)}{width}, {length}"
+    length = f"{join_words(f'{one:g}' for one in epochs)} epoch{'s' * (epochs != [1])}"
+    ours = f"{_describe_data(runs)}, {join_words(titles)}{width}, {length}"
     return f"Not the paper's setting: ours is {ours}; the paper's is {theirs}."
 
 
@@ -69,9 +70,4 @@ def _data_names(runs: Iterable[Run]) -> set[str]:
 
 def _describe_data(runs: Iterable[Run]) -> str:
     sets = {(DATASETS[data.name].title, DATASETS[data.name].size, data.size) for run in runs if (data := run.data_set)}
-    return _join(sorted({title + f" ({size}×{size})" * (size not in (None, own)) for title, own, size in sets}))
-
-
-def _join(words: Iterable[str]) -> str:
-    *others, last = words
-    return f"{', '.join(others)} and {last}" if others else last
+    return join_words(sorted({title + f" ({size}×{size})" * (size not in (None, own)) for title, own, size in sets}))

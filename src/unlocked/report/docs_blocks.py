@@ -11,7 +11,7 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked._utils.units import plural
+from unlocked._utils.units import join_words, plural
 from unlocked.analysis import claims
 from unlocked.analysis.inference import FEWEST
 from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
@@ -24,7 +24,7 @@ from unlocked.planning.config import CONFIGS, read_yaml
 from unlocked.report import costs, headline
 from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
 from unlocked.report.headline import Comparison
-from unlocked.report.markdown import format_item, format_table, join_words
+from unlocked.report.markdown import format_item, format_table
 from unlocked.report.sources import Sources, show
 from unlocked.store import archive
 

@@ -13,12 +13,12 @@ from typing import Any
 
 import pandas as pd
 
+from unlocked._utils.units import join_words
 from unlocked.items.cell import TableCell, matches
 from unlocked.items.comparison import NOT_RUN
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning.config import RunFactory
-from unlocked.report.markdown import join_words
 from unlocked.report.sources import Sources
 
 ACID_METHODS: Mapping[str, Mapping[str, Any]] = {  # label: settings of the paper's cells

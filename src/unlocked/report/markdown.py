@@ -46,9 +46,3 @@ def format_item(shown: Mapping[str, Any], link: str) -> str:
     if shown["table"]:
         return stack_published(shown["table"])
     return f'<img src="{link}.png" width="{shown["picture"]["width"]}" alt="{html.escape(shown["title"])}">'
-
-
-def join_words(words: Iterable[str]) -> str:
-    """Return words as a list in a sentence: `a, b and c`."""
-    *others, last = words
-    return f"{', '.join(others)} and {last}" if others else last
