@@ -1,15 +1,15 @@
-# The papers' kind of images, with nets and trainings that are small enough for two cores: all of CIFAR-10, and
-# ResNet-18 with BatchNorm and an eighth of the width. Each of 16 workers computes 1950 gradients, as many as each of
-# the paper's 64 workers. Forward gradients keep the paper's auxiliary nets and learning rates.
+# Scale models of both papers, small enough for two cores: CIFAR-10, and ResNet-18 with BatchNorm and an eighth of the
+# width. Gossip keeps the paper's recipe and its number of gradients per worker (regime `scale_model`); our own studies
+# of it train for ten epochs. Forward gradients keep the paper's auxiliary nets and learning rates.
 format: 3
 about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
 seeds: [0, 1, 2]
-# Two more seeds for A7, which three left undecided, and for B3, whose local and random guesses have five.
+# Two more seeds for A7 with 16 workers, which three left undecided, and for the local and random guesses of B3.
 more_seeds: [3, 4]
 undecided: [A7, B3]
 pilot_seeds: [100]
 acid:
-  about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width, 10 epochs
+  about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
   workers: [4, 16]
   largest: 16
   partitions: [iid, dirichlet]
@@ -35,15 +35,12 @@ acid:
         - grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }
         - grid: { method: acid, graph: ring, workers: 16 }
     table_4:
-      <<: *perceptron
-      note: >
-        Thinned: n = 8 and 32 are left out, and the exponential graph of 4 workers, which has the same edges as the
-        complete graph.
+      <<: &scale_model { regimes: [scale_model], seeds: 1 }
+      note: "Thinned: one seed, and only the ring."
       needs:
-        - grid: { method: allreduce, workers: [4, 16, 64] }
-        - grid: { method: baseline, graph: [complete, ring], workers: [4, 16, 64] }
-        - grid: { method: acid, graph: ring, workers: [4, 16, 64] }
-        - grid: { method: [baseline, acid], graph: exponential, workers: [16, 64] }
+        - grid: { method: allreduce, workers: 16 }
+        - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
+        - grid: &accelerated_rings { <<: *rings, method: acid, workers: 64 }
     larger_setting: &large
       seeds: 1
       note: >
@@ -70,21 +67,22 @@ acid:
       needs: [{ grid: *twice }, { grid: *accelerated }]
     figure_3:
       <<: *perceptron
-      note: "Thinned: n = 8 and 32 are left out, and (b) has only one communication per gradient."
+      note: "Thinned: n = 8 and 32 are left out."
       needs:
         - grid: { method: baseline, graph: complete, workers: [4, 16, 64] }
+        - grid: { method: baseline, graph: complete, workers: 64, rate: 2.0 }
         - grid: { method: allreduce, workers: 64 }
     figure_4:
-      <<: *perceptron
-      note: "Thinned: n = 8 and 32 are left out."
-      needs: [{ grid: { method: [baseline, acid], graph: ring, workers: [4, 16, 64] } }]
+      <<: *scale_model
+      note: "Thinned: one seed, and only the runs of table 4."
+      needs: [{ grid: *rings }, { grid: *accelerated_rings }]
     figure_5: *one_size
     table_5:
       <<: *large
       note: "Thinned: one seed, 16 workers, only the ring, and A²CiD² only at one communication per gradient."
     table_6:
       <<: *perceptron
-      note: These are the runs of Table 4.
+      note: Times and counts depend on the clocks, not on the net.
       needs:
         - grid: { method: allreduce, workers: 64 }
         - grid: { method: [baseline, acid], graph: exponential, workers: 64 }
@@ -151,16 +149,15 @@ acid:
         - grid: { <<: *slowed, method: [baseline, acid], graph: ring, pairing: availability }
     learning_rate:
       note: >
-        Thinned: only the net with BatchNorm. The largest and the smallest rate have one seed, and the smallest was only
-        run with gossip at one communication per gradient.
+        Thinned: only the net with BatchNorm. The largest and the smallest rate have one seed and only one communication
+        per gradient, and the smallest has no all-reduce.
       needs:
         - grid: &rates { method: allreduce, workers: 16, optim.lr: "${acid.learning_rates}" }
         - grid: &rates_of_baseline { <<: *rates, method: baseline, graph: ring, rate: [1.0, 2.0] }
         - grid: &rates_of_acid { <<: *rates, method: acid, graph: ring, rate: 1.0 }
         - grid: { <<: *rates, optim.lr: 0.45, seed: 0 }
-        - grid: { <<: *rates_of_baseline, optim.lr: 0.45, seed: 0 }
         - grid: { <<: *rates_of_acid, optim.lr: [0.0167, 0.45], seed: 0 }
-        - grid: { <<: *rates_of_baseline, rate: 1.0, optim.lr: 0.0167, seed: 0 }
+        - grid: { <<: *rates_of_baseline, rate: 1.0, optim.lr: [0.0167, 0.45], seed: 0 }
     strength:
       seeds: 1
       note: "Thinned: one seed, and only the multilayer perceptron."
@@ -193,7 +190,9 @@ acid:
     quadratic: { note: Gradient times are nearly equal (coefficient of variation 0.1). }
     strength_theory:
       note: Simulations have nearly equal gradient times (coefficient of variation 0.1), theory assumes exponential ones.
-    disagreement: &one_seed { seeds: 1, note: "Thinned: one seed." }
+    training_time: &on_request { on_request: true } # not shipped
+    engines: *on_request
+    disagreement: &one_seed { <<: *on_request, seeds: 1, note: "Thinned: one seed." }
     learning_rate_conditions:
       note: "Thinned: four learning rates."
       regimes: [mlp]
@@ -225,6 +224,7 @@ acid:
         - grid: { <<: *whole, optim.epochs: 2.5, optim.warmup_epochs: 0.125 }
     released_code: *one_seed
     stability:
+      <<: *on_request
       seeds: 1
       note: "Thinned: one seed; curvatures are measured on 64 images."
       needs:
@@ -245,12 +245,27 @@ acid:
     clock: { law: gamma, variation: 0.1 }
     evaluation: { points: 10, train_limit: 2000, worker_images: 2000, recalibration_batches: 50 }
   claims: # the paper makes A2, A7, A11 and A12 for 64 workers; all but A2 and A7 are judged by the fastest net
-    A7: &many { values: { workers: 64 } }
-    A2: { <<: *many, note: "The perceptron of the limits has three times its best learning rate, which favours A²CiD²." }
-    A10:
+    A1: { regimes: [perceptron] }
+    A7:
+      <<: &many { values: { workers: 64 } }
+      note: With 16 workers, trainings have ten epochs of all images, far fewer than the paper's.
       needs:
-        - grid: { method: [baseline, acid], graph: ring, workers: 16, rate: 1.0, data.partition: iid }
-          regimes: [perceptron, conv, conv_clipped, batch_norm]
+        - { grid: { <<: *rings, method: [baseline, acid], workers: 64, seed: "${seeds}" }, regimes: [scale_model] }
+        - grid: { method: [baseline, acid], graph: ring, workers: 16 }
+    A2:
+      <<: *many
+      note: >
+        With 16 workers, trainings have ten epochs of all images, far fewer than the paper's. The perceptron has three
+        times its best learning rate, which favours A²CiD².
+      needs:
+        - { grid: { method: baseline, graph: ring, workers: 16, rate: 2.0 }, regimes: *two_nets }
+        - { grid: &single { method: acid, graph: ring, workers: 16, rate: 1.0 }, regimes: *two_nets }
+        - { grid: { <<: *single, dynamics: released }, regimes: [mlp] }
+        - { grid: { <<: *rings, workers: 64, rate: 2.0 }, regimes: [scale_model] }
+        - { grid: { <<: *rings, workers: 64, method: acid }, regimes: [scale_model] }
+    A8: &not_run { needs: [] }
+    A9: *not_run
+    A10: { needs: [{ grid: { <<: *single, method: [baseline, acid] }, regimes: [perceptron, batch_norm] }] }
     # about a difference of only 0.2 percentage points: ten seeds left it undecided, `unlocked claims --power` gave 25
     A3:
       regimes: [perceptron]
@@ -265,6 +280,15 @@ acid:
     conv: { model.name: conv, model.width: 1, optim.lr: 0.05 }
     conv_clipped: { model.name: conv, model.width: 1, optim.lr: 0.05, optim.clip: 1.0 }
     batch_norm: {} # the settings under `training`, unchanged
+    # The paper's recipe with an eighth of the width, of the batch and of the images. So every worker computes as many
+    # gradients as in the paper, and all-reduce can fit the training images, as with the paper's net.
+    scale_model:
+      data.train_limit: 6250
+      optim.lr: 0.1
+      optim.epochs: 300
+      optim.warmup_epochs: 5
+      optim.clip: 1.0
+      evaluation.points: 20
 forward_gradient:
   about: CIFAR-10, ResNet-18 with an eighth of the width and auxiliary nets of the paper's size, 10 epochs
   auxiliary: cnn
@@ -291,20 +315,18 @@ forward_gradient:
       regimes: [one_rate]
       note: Random guesses have the learning rate 0.05; the paper's 0.005 and 0.01 are meant for ten times the epochs.
     B2: { regimes: [narrow], note: The net was trained with auxiliary nets of 4 hidden channels instead of 32. }
-    B3: { regimes: [narrow], note: The auxiliary nets have 4 hidden channels instead of 32. }
+    B3:
+      regimes: [narrow]
+      note: The auxiliary nets have 4 hidden channels instead of 32.
+      needs:
+        - grid: &noise { target: global, guess: random, space: [weight, activity] }
+        - grid: { <<: *noise, guess: local, auxiliary: cnn }
+        - grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn, seed: "${seeds}" }
     B5: *one_rate
     B7: *one_rate
     B9: *one_rate
     B10: *one_rate
-    B14:
-      regimes: [one_rate]
-      note: >
-        Unlike in the paper, the nets have 8 blocks and widths that differ by a factor of 3, the auxiliary nets keep
-        their size, and random guesses have the learning rate 0.05.
-      experiments: []
-      needs:
-        - grid: &widths { model.width: [0.0625, 0.1875], target: global, guess: random, space: [weight, activity] }
-        - grid: { <<: *widths, guess: local, auxiliary: cnn }
+    B14: { <<: *not_run, experiments: [] }
   data_sets:
     imagenet32: { data.name: "${forward_gradient.large.data}", data.size: 32, optim.epochs: 5 }
     cifar100: { data.name: cifar100 }
@@ -352,7 +374,7 @@ forward_gradient:
       needs:
         - grid: { target: global, guess: [global, frozen] }
         - grid: *learned
-        - grid: &noise { target: global, guess: random, space: [weight, activity] }
+        - grid: *noise
         - grid: *local
     learning_curves: &two_guesses
       <<: *narrow
@@ -371,7 +393,7 @@ forward_gradient:
         - grid: { <<: *rates_of_guesses, guess: random, space: weight, optim.lr: 0.005 } # the paper's
         - grid: { <<: *rates_of_guesses, guess: local, space: [weight, activity], auxiliary: cnn }
     accuracy_16_blocks:
-      <<: *narrow
+      <<: [*narrow, *on_request]
       seeds: 1
       note: "Thinned: one seed, only cnn auxiliary nets, and of the guesses only random and local."
       needs:
@@ -395,12 +417,12 @@ forward_gradient:
         - grid: { <<: *imagenet, guess: random, space: activity }
         - grid: { <<: *imagenet, guess: local, space: activity, auxiliary: cnn }
     hyperparameters:
-      seeds: 1
-      note: "Thinned: one seed."
+      <<: *one_seed
       needs:
         - grid: { model.name: [resnet18_8, resnet18_16, resnet18_2], target: global, guess: global }
         - grid: *imagenet
     noise:
+      <<: *on_request
       regimes: [one_rate]
       seeds: 1
       note: "Thinned: one seed, and only the global target."
@@ -408,7 +430,7 @@ forward_gradient:
         - grid: { target: global, guess: frozen }
         - grid: { target: global, guess: random, space: [weight, activity], distribution: [gaussian, rademacher] }
     aligned_auxiliary:
-      <<: *narrow
+      <<: [*narrow, *on_request]
       seeds: 1
       note: "Thinned: one seed; the guess fixed_ntk is left out."
       needs:
@@ -421,6 +443,7 @@ forward_gradient:
       needs: [{ grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn } }]
     alignment_same_weights: { <<: *narrow, note: Auxiliary nets with 4 hidden channels. }
     width: { <<: [*narrow, *one_seed] }
+    forward_mode_cost: *on_request
   training:
     model: { width: 0.125, init: default, auxiliaries: default }
     optim: { epochs: 10, schedule: proportional }

@@ -131,7 +131,8 @@ def plan(arguments: argparse.Namespace) -> None:
         return
     print(*filter(None, (f"scale {described['scale']}: {described['about']}", plan.scale.unsettled)), sep="\n")
     for item in described["items"]:
-        print(f"  {item['name']:<40} {len(item['runs']):>5} runs  {item['title']}")
+        apart = " (on request, not in the total)" * item["on_request"]
+        print(f"  {item['name']:<40} {len(item['runs']):>5} runs  {item['title']}{apart}")
     print("runs")
     for run in described["runs"]:
         cost = f"{run['gradients']:>9} gradients {human_time(run['seconds']):>8} {run['memory_mb']:>7} MB"

@@ -534,6 +534,13 @@ def test_what_was_not_run_or_is_undefined_has_no_effect() -> None:
     assert math.isnan(undefined["effect"])
 
 
+def test_a_claim_for_which_the_scale_has_no_runs_is_not_run(drawn: Frames) -> None:
+    plan = Plan("quick", ["acid.claims.A8.needs=[]"], only=["claims_verdicts"])
+    judged = claims.table({"A8": plan.claims["A8"]}, drawn)
+    assert {*judged["verdict"]} == {NOT_RUN}
+    assert {*judged["reason"]} == {"this scale has no runs for the claim"}
+
+
 def test_more_seeds_count_once_all_are_recorded() -> None:
     """Until all runs of the additional seeds have a record, the verdict is that of the first seeds."""
     ran = pairs((1.0, 0.5), (1.0, 0.6), (1.0, 0.4), (1.0, 0.7), (1.0, 0.9))

@@ -86,6 +86,22 @@ def test_captions_begin_with_whether_the_setting_is_the_papers(scale):
         assert plan.caption(item).startswith("In the paper's" if scale == "paper" else "Not the paper's"), item.name
 
 
+def test_the_scale_model_keeps_the_papers_recipe_and_gradients_per_worker():
+    ours = plan_of("photographs")
+    item = ours.item("acid_table_4")
+    theirs = {(run.method, run.get("graph"), run.workers): run for run in runs_of_table_4(plan_of("paper"))}
+    kept = ["optim.lr", "optim.epochs", "optim.warmup_epochs", "optim.milestones", "optim.clip", "pairing", "rate"]
+    for run in runs_of_table_4(ours):
+        large = theirs[run.method, run.get("graph"), run.workers]
+        assert [run.get(name) for name in kept] == [large.get(name) for name in kept]
+        assert run.total_gradients == large.total_gradients
+    assert "ours is CIFAR-10 (6250 training images), ResNet-18 at width 1/8, 300 epochs;" in ours.caption(item)
+
+
+def runs_of_table_4(plan):
+    return [plan.runs[name] for name in plan.item("acid_table_4").runs]
+
+
 def test_our_studies_keep_the_clocks_of_the_theory():
     names = ["acid_quadratic", "acid_pure_gossip", "acid_strength_theory", "acid_stability", "acid_disagreement"]
     plan = Plan("paper", only=[*names, "acid_strength"])

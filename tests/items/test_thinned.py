@@ -24,10 +24,13 @@ ACID = {
     "training.evaluation.train_limit": 50,
     "training.evaluation.worker_images": 20,
     "training.evaluation.recalibration_batches": 1,
+    "large.data": "digits",
+    "large.epochs": 0.75,
     "points": 2,
     "disagreement": 16,
     "deep_disagreement": 16,
     "regimes.mlp": "{model.name: mlp, model.width: 1}",
+    "regimes.scale_model": "{data.train_limit: 1280, optim.epochs: 1, optim.warmup_epochs: 0, evaluation.points: 2}",
 }
 FORWARD = {
     "widths": [0.03125, 0.0625],

@@ -18,6 +18,7 @@ from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.planning.schema import Need, Part
 from unlocked.settings import build, flatten
+from unlocked.workflow import rules
 
 
 @pytest.fixture(scope="module")
@@ -322,3 +323,15 @@ def test_snakemake_needs_nothing_heavy() -> None:
     """The functions that the Snakefile calls at every start import no slow packages."""
     done = subprocess.run([sys.executable, "-c", SNAKEMAKE], capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr
+
+
+def test_an_item_on_request_is_a_target_but_no_part_of_all() -> None:
+    usual = rules.Setup.read_or_exit({})
+    fewer = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=true"})
+    item = fewer.plan.item("acid_engines")
+    assert {*rules.files_of_items(usual)} - {*rules.files_of_items(fewer)} == {*rules.files_of(fewer, item).values()}
+    only_its = {name for name in item.runs if fewer.plan.items_of(name) == [item.name]}
+    assert set() < only_its < {*item.runs}
+    assert fewer.plan.runs == usual.plan.runs
+    assert {*fewer.plan.runs} - {*fewer.plan.default_runs} == only_its
+    assert fewer.plan.describe()["total"]["runs"] == len(usual.plan.runs) - len(only_its)

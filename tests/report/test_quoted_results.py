@@ -70,7 +70,7 @@ def test_one_mean_everywhere(sources, page, label, name, row, column):
     mean = cells[table.columns.index(column)]
     assert re.fullmatch(r"\d+\.\d ± \d\.\d", mean)
     assert f"\n|{label}|{mean}|" in README
-    assert f"\n|{label}|{mean}|" in read_page("results.md")
+    assert re.search(rf"\n\|{label}\|(.*\|)?{mean}\|", read_page("results.md"))
     assert not item.config.label or re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
     assert re.search(
         rf'<th scope="row">{row}</th>.*>{mean}<', page.partition(f'id="{name}"')[2].partition("</table>")[0]
@@ -101,12 +101,12 @@ def test_the_readme_calls_reproduced_what_is_supported(verdicts):
 
 
 def test_the_readme_has_no_mean_of_fewer_than_three_seeds(sources):
-    found = [*headline.compare_acid(sources, 16).values(), *(one for _, one in headline.compare_forward(sources))]
+    found = [*headline.compare_short(sources).values(), *(one for _, one in headline.compare_forward(sources))]
     third = [run.id for one in found for run in one.runs if run.seed == 2]
     fewer = replace(sources)
     vars(fewer)["shipped_table"] = sources.shipped_table.drop(third)
     for paper in PAPERS:
-        assert re.search(r"\|\d+\.\d ±", docs_blocks.write_accuracies({"photographs": fewer}, paper))
+        assert re.search(r"\|\d+\.\d", docs_blocks.write_accuracies({"photographs": fewer}, paper))
         assert not re.search(r"\|\d+\.\d", docs_blocks.write_headline({"photographs": fewer}, paper))
 
 
@@ -114,7 +114,8 @@ def test_a_changed_result_is_found(sources, tmp_path):
     """Each file that shows a changed accuracy is out of date, and no other."""
     shutil.copytree(FIGURES / "photographs", tmp_path / "photographs", copy_function=lambda a, b: Path(b).symlink_to(a))
     runs = pd.read_csv(sources.table_of_runs, index_col="run", dtype=str)
-    runs.loc[headline.compare_acid(sources, 16)["all-reduce"].runs[0].id, "test_accuracy"] = "0.5"
+    for found in (headline.compare_short(sources), headline.compare_acid(sources, 16)):
+        runs.loc[found["all-reduce"].runs[0].id, "test_accuracy"] = "0.5"
     (tmp_path / "photographs" / "runs.csv").unlink()
     runs.to_csv(tmp_path / "photographs" / "runs.csv")
     stale = docs.list_stale(replace(sources, figures=tmp_path))

@@ -175,6 +175,8 @@ def is_paired(name: str) -> bool:
 
 
 def over_seeds(function: Callable[..., float], log: bool, evidence: Evidence, **arguments: Any) -> Effect:
+    if evidence.frames.runs.empty:
+        raise NotRun("this scale has no runs for the claim")
     values = []
     missing = []
     diverged = []

@@ -7,7 +7,7 @@ from fractions import Fraction
 
 from unlocked._utils.units import join_words
 from unlocked.papers import PAPERS
-from unlocked.papers.run import Run
+from unlocked.papers.run import Data, Run
 from unlocked.planning.config import Scale, load_scale
 from unlocked.vision import networks
 from unlocked.vision.data import DATASETS
@@ -69,5 +69,12 @@ def _data_names(runs: Iterable[Run]) -> set[str]:
 
 
 def _describe_data(runs: Iterable[Run]) -> str:
-    sets = {(DATASETS[data.name].title, DATASETS[data.name].size, data.size) for run in runs if (data := run.data_set)}
-    return join_words(sorted({title + f" ({size}×{size})" * (size not in (None, own)) for title, own, size in sets}))
+    return join_words(sorted({_name_data(data) for run in runs if (data := run.data_set)}))
+
+
+def _name_data(data: Data) -> str:
+    """Return the title of a data set and what the run changes: `CIFAR-10 (16×16, 6250 training images)`."""
+    about = DATASETS[data.name]
+    changes = [f"{data.size}×{data.size}"] * (data.size not in (None, about.size))
+    changes += [f"{data.train_limit} training images"] * bool(data.train_limit)
+    return about.title + f" ({', '.join(changes)})" * bool(changes)

@@ -310,6 +310,18 @@ class Plan:
                 readers.setdefault(name, []).append(item)
         return readers
 
+    @property
+    def default_items(self) -> dict[str, Item]:
+        """The items that the workflow builds if no target is named."""
+        return {name: item for name, item in self.items.items() if not item.config.on_request}
+
+    @functools.cached_property
+    def default_runs(self) -> dict[str, Run]:
+        """All runs but those that only items on request need."""
+        asked = {name for item in self.items.values() if item.config.on_request for name in item.runs}
+        asked -= {name for item in self.default_items.values() for name in item.runs}
+        return {name: run for name, run in self.runs.items() if name not in asked}
+
     def items_of(self, run: str) -> list[str]:
         """Return the names of the items that read a run."""
         return [item.name for item in self.wanted_by.get(run, ())]
@@ -345,10 +357,11 @@ class Plan:
         return re.sub(r"(?<![\d.])(\d+)\.0(?![\d.]\d|\d)", r"\1", " ".join(" ".join(sentences).split()))
 
     def describe(self, paper: str | None = None) -> dict[str, Any]:
-        """Return the whole plan as plain values: items, runs with their cost, and totals."""
+        """Return the whole plan as plain values: items, runs with their cost, and totals without items on request."""
         runs = {name: run for name, run in self.runs.items() if paper in (None, run.paper)}
         costs = {name: run.estimate() for name, run in runs.items()}
         items = [item for item in self.items.values() if paper in (None, item.paper)]
+        counted = [cost for name, cost in costs.items() if name in self.default_runs]
         return {
             "scale": self.scale.name,
             "about": self.scale.about,
@@ -359,6 +372,7 @@ class Plan:
                     "label": i.config.label,
                     "title": i.config.title,
                     "runs": list(i.runs),
+                    "on_request": i.config.on_request,
                 }
                 for i in items
             ],
@@ -367,11 +381,11 @@ class Plan:
                 for name, run in runs.items()
             ],
             "total": {
-                "items": len(items),
-                "runs": len(runs),
-                "gradients": sum(cost.gradients for cost in costs.values()),
-                "seconds": round(sum(cost.seconds for cost in costs.values()), 1),
-                "memory_mb": max((cost.memory_mb for cost in costs.values()), default=0),
+                "items": sum(not item.config.on_request for item in items),
+                "runs": len(counted),
+                "gradients": sum(cost.gradients for cost in counted),
+                "seconds": round(sum(cost.seconds for cost in counted), 1),
+                "memory_mb": max((cost.memory_mb for cost in counted), default=0),
             },
         }
 

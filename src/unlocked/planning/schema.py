@@ -75,6 +75,7 @@ class ItemConfig(Settings):
         (), "cells of the learning-rate sweep, e.g. mlp*; if the scale has them, their runs replace `needs`"
     )
     view: tuple[str, ...] = setting((), "metrics in a saved W&B view of its runs")
+    on_request: bool = setting(False, "whether it is built only if it is named as a target")
 
     def __post_init__(self) -> None:
         if isinstance(self.build, str):

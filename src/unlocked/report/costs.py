@@ -37,16 +37,17 @@ FORMATS = dict.fromkeys(HEADER, "{:.1f}") | {"memory_mb": "{:.0f}"}
 def table(plan: Plan, results: Path) -> pd.DataFrame:
     """Return one row per figure or table, and a last row with the total, in which every job counts once.
 
-    Raises `DataError` if a run or a figure has not been built yet.
+    Items on request are left out. Raises `DataError` if a run or a figure has not been built yet.
     """
     folder = results / plan.scale.name
-    drawn = pd.DataFrame({name: benchmark(folder / item.paper, item.id) for name, item in plan.items.items()}).T
+    items = plan.default_items
+    drawn = pd.DataFrame({name: benchmark(folder / item.paper, item.id) for name, item in items.items()}).T
     # Snakemake cannot measure CPU time and memory of drawing, which happens in the preloaded process.
     drawn = drawn.assign(cpu_time=drawn["s"], max_rss=math.nan)
-    read = {name: run for name, run in plan.runs.items() if plan.wanted_by[name]}
+    read = {name: run for name, run in plan.default_runs.items() if plan.wanted_by[name]}
     took = pd.concat([drawn, pd.DataFrame({name: costs_of_record(run, results) for name, run in read.items()}).T])
-    costs = by_item(took, {name: [name, *item.runs] for name, item in plan.items.items()})
-    asked = [resources.estimate_job([plan.runs[run] for run in item.runs]) for item in plan.items.values()]
+    costs = by_item(took, {name: [name, *item.runs] for name, item in items.items()})
+    asked = [resources.estimate_job([plan.runs[run] for run in item.runs]) for item in items.values()]
     places = ["GPU" if job.gpu else plural(job.threads, "core") for job in asked]
     return costs.assign(on=[*places, ", ".join(sorted(set(places)))])
 
@@ -54,7 +55,7 @@ def table(plan: Plan, results: Path) -> pd.DataFrame:
 def of_runs(sources: Sources) -> pd.DataFrame:
     """Return the same costs from the table of runs, without core minutes and the time spent on drawing."""
     took = sources.runs.runs[["wall_seconds", "memory_mb"]].set_axis(["s", "max_rss"], axis=1).assign(cpu_time=0.0)
-    needs = {name: list(sources.runs_of(item).index) for name, item in sources.plan.items.items()}
+    needs = {name: list(sources.runs_of(item).index) for name, item in sources.plan.default_items.items()}
     return by_item(took, needs).drop(columns="core_minutes")
 
 

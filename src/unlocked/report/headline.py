@@ -93,24 +93,30 @@ def _find_cell(sources: Sources, paper: str, wanted: Mapping[str, Any]) -> Table
     return next(cell for cell in _list_cells(sources, paper) if matches({**cell.settings, "item": cell.item}, wanted))
 
 
-def _compare_cell(sources: Sources, paper: str, cell: TableCell) -> Comparison:
-    """Compare a cell with the runs of its table, or with the scale's ResNet-18 where the table has a perceptron."""
-    runs = [sources.plan.runs[name] for name in cell.runs]
-    if paper == "acid" and {run.get("model.name") for run in runs} != {"resnet18"}:
-        runs = build_runs(sources, paper, cell.settings)
-    return compare_runs(sources, cell, runs)
+def _compare_cell(sources: Sources, cell: TableCell) -> Comparison:
+    """Compare a cell with the runs of its table, unless these train a perceptron."""
+    runs = (sources.plan.runs[name] for name in cell.runs)
+    return compare_runs(sources, cell, (run for run in runs if run.get("model.name") != "mlp"))
 
 
 def compare_all(sources: Sources, paper: str) -> list[Comparison]:
     """Return all of a paper's accuracies on CIFAR-10 for which we have one with ResNet-18."""
-    found = (_compare_cell(sources, paper, cell) for cell in _list_cells(sources, paper))
+    found = (_compare_cell(sources, cell) for cell in _list_cells(sources, paper))
     return [one for one in found if len(one.accuracies)]
 
 
 def compare_acid(sources: Sources, workers: int) -> dict[str, Comparison]:
-    """Return the methods on a ring of so many workers, by label."""
+    """Return the methods on a ring of so many workers, by label, with the runs of the paper's table."""
     cells = {label: _find_cell(sources, "acid", {**own, "workers": workers}) for label, own in ACID_METHODS.items()}
-    return {label: _compare_cell(sources, "acid", cell) for label, cell in cells.items()}
+    return {label: _compare_cell(sources, cell) for label, cell in cells.items()}
+
+
+def compare_short(sources: Sources, changes: Mapping[str, Any] | None = None) -> dict[str, Comparison]:
+    """Return the methods on the small ring, by label, with the scale's short trainings and these changes to them."""
+    return {
+        label: compare_runs(sources, one.cell, build_runs(sources, "acid", {**one.cell.settings, **(changes or {})}))
+        for label, one in compare_acid(sources, min(WORKERS)).items()
+    }
 
 
 def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:
@@ -121,7 +127,7 @@ def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:
     """
     paper = "forward_gradient"
     cells = {label: _find_cell(sources, paper, own) for label, own in FORWARD_METHODS.items()}
-    rows = [(label, _compare_cell(sources, paper, cell)) for label, cell in cells.items()]
+    rows = [(label, _compare_cell(sources, cell)) for label, cell in cells.items()]
     usual = build_runs(sources, paper, cells["backpropagation"].settings)[0].get("optim.lr")
     for label, own in NOISE.items():
         cell = _find_cell(sources, paper, own)
@@ -133,8 +139,10 @@ def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:
 
 
 def describe_setting(runs: Sequence[Run]) -> str:
-    """Describe width and length of trainings, e.g. `1/8 of the width, 10 epochs`."""
+    """Describe width and length of trainings, e.g. `1/8 of the width, 300 epochs of 6250 images`."""
     widths = [str(Fraction(width).limit_denominator(999)) for width in sorted({run.get("model.width") for run in runs})]
     epochs = [f"{one:g}" for one in sorted({run.get("optim.epochs") for run in runs})]
     width = "full width" if widths == ["1"] else f"{join_words(widths)} of the width"
-    return f"{width}, {join_words(epochs)} epochs"
+    limits = sorted({limit for run in runs if (limit := run.get("data.train_limit"))})
+    images = f" of {join_words(map(str, limits))} images" if limits else ""
+    return f"{width}, {join_words(epochs)} epochs{images}"

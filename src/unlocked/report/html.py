@@ -46,7 +46,7 @@ def list_facts(sources: Sources, built: list[bool]) -> dict[str, str]:
     runs = sources.runs.runs
     origin = origin_of(runs)
     known = runs if origin else sources.frames.runs
-    number = counted(known, len(plan.runs), origin)
+    number = counted(known, len(plan.default_runs), origin)
     seconds = known["wall_seconds"].sum() if len(known) else 0
     return {
         "Scale": f"{plan.scale.name}: {plan.scale.about}",
@@ -103,7 +103,7 @@ def list_of_runs(paper: str, sources: Sources) -> pd.DataFrame:
     """
     plan = sources.plan
     known = sources.runs
-    planned = pd.Index([name for name, run in plan.runs.items() if run.paper == paper], dtype=object)
+    planned = pd.Index([name for name, run in plan.default_runs.items() if run.paper == paper], dtype=object)
     names = planned.append(known.runs.index[known.column("paper") == paper]).unique()
     runs = Frames(known.runs.reindex(names), known.history)
     took = {

@@ -184,7 +184,7 @@ def costs(plan: Plan, factor: float, device: str) -> Iterator[dict[str, Any]]:
     """Estimate the cost of each paper's runs here, if a gradient takes `factor` times as long as the plan assumes."""
     at_once = usable_cores() if device == "cpu" else 1
     for paper in PAPERS:
-        runs = [run.estimate() for run in plan.runs.values() if run.paper == paper]
+        runs = [run.estimate() for run in plan.default_runs.values() if run.paper == paper]
         hours = [factor * run.seconds / 3600 for run in runs]
         memory = at_once * max((run.memory_mb for run in runs), default=0)
         yield {

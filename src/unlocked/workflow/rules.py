@@ -194,11 +194,11 @@ def files_of(setup: Setup, item: Item) -> dict[str, str]:
 
 
 def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
-    """Return all files of all items, or of the items of one group (a paper or the claims).
+    """Return the files of all items, or of one group's (a paper or the claims), without the items on request.
 
     With `reuse=shipped`, only items with shipped files are included.
     """
-    items = [item for item in setup.plan.items.values() if group in (None, item.paper)]
+    items = [item for item in setup.plan.default_items.values() if group in (None, item.paper)]
     if setup.plan.only_shipped:  # if nothing was shipped, the job of every item reports it
         items = [item for item in items if was_shipped(item, setup.plan.scale.name)] or items
     return [file for item in items for file in files_of(setup, item).values()]
