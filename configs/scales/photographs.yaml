@@ -332,14 +332,14 @@ forward_gradient:
     cifar100: { data.name: cifar100 }
     fashion_mnist: { data.name: fashion_mnist }
   thinning:
-    # three seeds for backpropagation and the local guess of a cnn in the weights, in 8 blocks; one for all else
+    # three seeds for backpropagation and the local guess of a cnn, in 8 blocks; one for all else
     - { when: { model.name: resnet18_16 }, seeds: 1 }
     - { when: { data.name: [cifar100, fashion_mnist] }, seeds: 1 }
     - { when: { data.name: imagenet32, guess: local }, seeds: 1 }
     - { when: { target: [local, intermediate] }, seeds: 1 }
     - { when: { guess: [random, ntk, fixed_ntk] }, seeds: 1 }
     - { when: { auxiliary: [mlp, linear, predsim] }, seeds: 1 }
-    - { when: { space: activity }, seeds: 1 }
+    - { when: { item: table_6 }, seeds: 1 }
     - { when: { item: figure_2, guess: global }, seeds: 1 }
     # Gaussian guesses, which the paper finds as good as Rademacher ones
     - when: { distribution: rademacher }
@@ -359,13 +359,12 @@ forward_gradient:
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
     auxiliary_width:
       regimes: [one_rate]
-      note: "Thinned: with 32 hidden channels, one seed in the activities and no local learning."
+      note: "Thinned: no local learning with 32 hidden channels."
       needs:
         - grid: { target: global, guess: global }
         - { grid: &learned { target: local, guess: local, auxiliary: cnn }, regimes: [narrow] }
         - { grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }, regimes: [narrow] }
-        - grid: { <<: *local, space: weight }
-        - grid: { <<: *local, space: activity, seed: 0 }
+        - grid: *local
     accuracy_8_blocks:
       <<: &narrow { regimes: [narrow] }
       note: >

@@ -99,16 +99,13 @@ def test_claims_need_the_histories_of_all_runs_that_are_known(tmp_path: Path, mo
     assert numbers.read_bytes() == (made.figures / numbers.relative_to(tmp_path)).read_bytes()
 
 
-def test_of_a_scale_that_is_not_complete_what_was_shipped() -> None:
-    """With `reuse=shipped`, `all` draws only the items that were shipped.
-
-    Otherwise it trains the runs of every item.
-    """
+def test_all_that_photographs_builds_was_shipped() -> None:
+    """So `all` draws the same items with `reuse=shipped` and without."""
     settings = {"scale": "photographs", "reuse": "shipped"}
     some, every = (rules.files_of_items(rules.Setup.read_or_exit(own)) for own in (settings, {"scale": "photographs"}))
     assert "paper_figures/photographs/claims/effects.pdf" in some
     assert all((FIGURES.parent / path).is_file() for path in some)
-    assert {*some} < {*every}
+    assert some == every
 
 
 @pytest.mark.parametrize("change", ["acid.largest=16", "seeds=[0]"])
