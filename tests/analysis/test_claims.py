@@ -786,6 +786,9 @@ def test_claims_can_be_judged_before_anything_is_trained(quick: Plan, tmp_path: 
     assert not (rows[["claim", "source", "statistic", "conditions", "threshold"]] == "").any().any()
 
 
+LEFT_OUT = {"photographs": r"(A8|A9|B14)\..*|(A2|A10)\..*_conv.*|B3\..*_ntk"}  # parts for which a scale plans no runs
+
+
 @pytest.mark.parametrize("scale", sorted(set(config.scale_names()) - {"quick"}))
 def test_every_part_finds_its_runs_at_every_scale(scale: str) -> None:
     """Every part about training is "not run" without records, and has an effect if all runs are recorded."""
@@ -797,7 +800,8 @@ def test_every_part_finds_its_runs_at_every_scale(scale: str) -> None:
     rows = claims.table(plan.claims, frames())
     assert set(of_trainings(rows, plan)["verdict"]) == {NOT_RUN}
     rows = claims.table(plan.claims, with_random_metrics(plan))
-    assert NOT_RUN not in set(rows["verdict"])
+    left_out = (rows["id"] + "." + rows["part"]).str.fullmatch(LEFT_OUT.get(scale, ""))
+    assert (rows["verdict"] == NOT_RUN).tolist() == left_out.tolist()
 
 
 def test_a_scale_can_change_the_values_of_a_claim() -> None:
