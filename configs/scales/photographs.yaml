@@ -192,7 +192,7 @@ acid:
       note: Simulations have nearly equal gradient times (coefficient of variation 0.1), theory assumes exponential ones.
     training_time: &on_request { on_request: true } # not shipped
     engines: *on_request
-    disagreement: &one_seed { <<: *on_request, seeds: 1, note: "Thinned: one seed." }
+    disagreement: &one_seed_on_request { <<: *on_request, seeds: 1, note: "Thinned: one seed." }
     learning_rate_conditions:
       note: "Thinned: four learning rates."
       regimes: [mlp]
@@ -222,7 +222,7 @@ acid:
             data.partition: dirichlet
             clock.variation: [0.1, 1.0]
         - grid: { <<: *whole, optim.epochs: 2.5, optim.warmup_epochs: 0.125 }
-    released_code: *one_seed
+    released_code: *one_seed_on_request
     stability:
       <<: *on_request
       seeds: 1
@@ -416,7 +416,7 @@ forward_gradient:
         - grid: { <<: *imagenet, guess: random, space: activity }
         - grid: { <<: *imagenet, guess: local, space: activity, auxiliary: cnn }
     hyperparameters:
-      <<: *one_seed
+      <<: *one_seed_on_request
       needs:
         - grid: { model.name: [resnet18_8, resnet18_16, resnet18_2], target: global, guess: global }
         - grid: *imagenet
@@ -441,7 +441,7 @@ forward_gradient:
       note: "Auxiliary nets with 4 hidden channels. Thinned: only nets of the width that all other runs have."
       needs: [{ grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn } }]
     alignment_same_weights: { <<: *narrow, note: Auxiliary nets with 4 hidden channels. }
-    width: { <<: [*narrow, *one_seed] }
+    width: { <<: [*narrow, *one_seed_on_request] }
     forward_mode_cost: *on_request
   training:
     model: { width: 0.125, init: default, auxiliaries: default }

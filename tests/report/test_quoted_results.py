@@ -70,7 +70,8 @@ def test_one_mean_everywhere(sources, page, label, name, row, column):
     mean = cells[table.columns.index(column)]
     assert re.fullmatch(r"\d+\.\d ± \d\.\d", mean)
     assert f"\n|{label}|{mean}|" in README
-    assert re.search(rf"\n\|{label}\|(.*\|)?{mean}\|", read_page("results.md"))
+    before = 2 if item.paper == "acid" else 0  # short trainings are in the table of learning rates, at the third rate
+    assert re.search(rf"\n\|{label}\|([^|]*\|){{{before}}}{mean}\|", read_page("results.md"))
     assert not item.config.label or re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
     assert re.search(
         rf'<th scope="row">{row}</th>.*>{mean}<', page.partition(f'id="{name}"')[2].partition("</table>")[0]
@@ -105,8 +106,9 @@ def test_the_readme_has_no_mean_of_fewer_than_three_seeds(sources):
     third = [run.id for one in found for run in one.runs if run.seed == 2]
     fewer = replace(sources)
     vars(fewer)["shipped_table"] = sources.shipped_table.drop(third)
+    means = {"acid": r"\|\d+\.\d\|", "forward_gradient": r"\|\d+\.\d ±"}  # the scale model of gossip has one seed
     for paper in PAPERS:
-        assert re.search(r"\|\d+\.\d", docs_blocks.write_accuracies({"photographs": fewer}, paper))
+        assert re.search(means[paper], docs_blocks.write_accuracies({"photographs": fewer}, paper))
         assert not re.search(r"\|\d+\.\d", docs_blocks.write_headline({"photographs": fewer}, paper))
 
 

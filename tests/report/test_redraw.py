@@ -106,6 +106,10 @@ def test_all_that_photographs_builds_was_shipped() -> None:
     assert "paper_figures/photographs/claims/effects.pdf" in some
     assert all((FIGURES.parent / path).is_file() for path in some)
     assert some == every
+    more = {"scale": "photographs", "set": "acid.items.engines.on_request=false"}
+    shipped, trained = (rules.files_of_items(rules.Setup.read_or_exit(own)) for own in (settings | more, more))
+    assert shipped == some  # an item that was not shipped is only built by training
+    assert {*shipped} < {*trained}
 
 
 @pytest.mark.parametrize("change", ["acid.largest=16", "seeds=[0]"])

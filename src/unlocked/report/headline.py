@@ -94,9 +94,12 @@ def _find_cell(sources: Sources, paper: str, wanted: Mapping[str, Any]) -> Table
 
 
 def _compare_cell(sources: Sources, cell: TableCell) -> Comparison:
-    """Compare a cell with the runs of its table, unless these train a perceptron."""
-    runs = (sources.plan.runs[name] for name in cell.runs)
-    return compare_runs(sources, cell, (run for run in runs if run.get("model.name") != "mlp"))
+    """Compare a cell with the runs of its table."""
+    return compare_runs(sources, cell, (sources.plan.runs[name] for name in cell.runs))
+
+
+def _find_ring_cells(sources: Sources, workers: int) -> dict[str, TableCell]:
+    return {label: _find_cell(sources, "acid", {**own, "workers": workers}) for label, own in ACID_METHODS.items()}
 
 
 def compare_all(sources: Sources, paper: str) -> list[Comparison]:
@@ -107,15 +110,14 @@ def compare_all(sources: Sources, paper: str) -> list[Comparison]:
 
 def compare_acid(sources: Sources, workers: int) -> dict[str, Comparison]:
     """Return the methods on a ring of so many workers, by label, with the runs of the paper's table."""
-    cells = {label: _find_cell(sources, "acid", {**own, "workers": workers}) for label, own in ACID_METHODS.items()}
-    return {label: _compare_cell(sources, cell) for label, cell in cells.items()}
+    return {label: _compare_cell(sources, cell) for label, cell in _find_ring_cells(sources, workers).items()}
 
 
 def compare_short(sources: Sources, changes: Mapping[str, Any] | None = None) -> dict[str, Comparison]:
     """Return the methods on the small ring, by label, with the scale's short trainings and these changes to them."""
     return {
-        label: compare_runs(sources, one.cell, build_runs(sources, "acid", {**one.cell.settings, **(changes or {})}))
-        for label, one in compare_acid(sources, min(WORKERS)).items()
+        label: compare_runs(sources, cell, build_runs(sources, "acid", {**cell.settings, **(changes or {})}))
+        for label, cell in _find_ring_cells(sources, min(WORKERS)).items()
     }
 
 
