@@ -234,7 +234,7 @@ def test_thinned_items_say_so(small: Plan) -> None:
     """The caption names the data that replace the paper's, and what the scale leaves out."""
     for name in ("accuracy_8_blocks", "accuracy_16_blocks", "accuracy_imagenet32", "aligned_auxiliary"):
         caption = small.caption(small.item(f"forward_gradient_{name}"))
-        assert caption.startswith("On scikit-learn digits in place of the paper's data")
+        assert caption.startswith("On scikit-learn digits (64 training images) in place of the paper's data")
         assert "Thinned: " in caption
     assert ": ResNet-18 without skips, 16 blocks, " in small.caption(small.item("forward_gradient_accuracy_16_blocks"))
     assert "no second data set" in small.caption(small.item("forward_gradient_accuracy_imagenet32"))
