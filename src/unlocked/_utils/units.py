@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from fractions import Fraction
 
 
 def human_time(seconds: float) -> str:
@@ -21,6 +22,11 @@ def human_bytes(count: float) -> str:
             return f"{count:.0f} {unit}" if count >= 10 or unit == "B" else f"{count:.1f} {unit}"
         count /= 1000
     return f"{count:.0f} GB" if count >= 10 else f"{count:.1f} GB"
+
+
+def format_fraction(value: float) -> str:
+    """Format a number as a fraction, e.g. `1/4` for 0.25."""
+    return str(Fraction(value).limit_denominator(9999))
 
 
 def plural(count: int, noun: str) -> str:

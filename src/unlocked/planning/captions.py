@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from fractions import Fraction
 
-from unlocked._utils.units import join_words
+from unlocked._utils.units import format_fraction, join_words
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Data, Run
 from unlocked.planning.config import Scale, load_scale
@@ -42,7 +41,7 @@ def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale)
         return f"In the paper's setting: {theirs}."
     nets = [net for run in runs if (net := run.network)]
     titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
-    widths = [str(Fraction(width).limit_denominator(999)) for width in sorted({net.width for net in nets})]
+    widths = [format_fraction(width) for width in sorted({net.width for net in nets})]
     width = f" at width {join_words(widths)}" * (widths != ["1"])
     epochs = sorted({epochs for run in runs if (epochs := run.get("optim.epochs"))})
     length = f"{join_words(f'{one:g}' for one in epochs)} epoch{'s' * (epochs != [1])}"

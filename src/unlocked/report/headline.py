@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from fractions import Fraction
 from typing import Any
 
 import pandas as pd
 
-from unlocked._utils.units import join_words
+from unlocked._utils.units import format_fraction, join_words
 from unlocked.items.cell import TableCell, matches
 from unlocked.items.comparison import NOT_RUN
 from unlocked.papers import PAPERS
@@ -142,7 +141,7 @@ def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:
 
 def describe_setting(runs: Sequence[Run]) -> str:
     """Describe width and length of trainings, e.g. `1/8 of the width, 300 epochs of 6250 images`."""
-    widths = [str(Fraction(width).limit_denominator(999)) for width in sorted({run.get("model.width") for run in runs})]
+    widths = [format_fraction(width) for width in sorted({run.get("model.width") for run in runs})]
     epochs = [f"{one:g}" for one in sorted({run.get("optim.epochs") for run in runs})]
     width = "full width" if widths == ["1"] else f"{join_words(widths)} of the width"
     limits = sorted({limit for run in runs if (limit := run.get("data.train_limit"))})

@@ -33,16 +33,15 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     sources = Sources(plan, results, FIGURES)
     records = known_runs(item, sources)
     stem = item.stem(Path(), sources.plan.scale.name)
-    wanted = sources.runs.runs.index.intersection(item.runs) if item.paper == CLAIMS else item.runs
-    if len(records) == len(wanted) and (records or not item.runs):  # claims can be judged by some of their runs
+    finished = sources.runs.runs.index.intersection(item.runs)
+    if item.config.experiments and not (item.cells or item.config.needs) and 0 < len(records) == len(finished):
+        item = _limit_to(item, records, plan)
+    wanted = finished if item.paper == CLAIMS else item.runs  # claims can be judged by some of their runs
+    if len(records) == len(wanted) and (records or not item.runs):
         context = builds.context(item, sources.plan, to_frames(records))
         made = builds.draw_item(item, context)
     elif item.cells and not item.config.needs:  # final accuracies are in the table of runs; other cells say "not run"
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
-        made = builds.draw_item(item, context)
-    elif item.config.experiments and not item.config.needs and records and _has_all_finished(item, records, sources):
-        item = _limit_to(item, records, plan)
-        context = builds.context(item, sources.plan, to_frames(records))
         made = builds.draw_item(item, context)
     elif (path := sources.found(stem.with_suffix(".csv"))).is_file():
         refuse_others(item, sources)
@@ -54,11 +53,6 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     else:
         raise DataError(f"{path}: {item.name} was not shipped; without reuse=shipped its runs are trained")
     return output.save(made, figures / stem, context)
-
-
-def _has_all_finished(item: Item, records: list[Record], sources: Sources) -> bool:
-    """Return whether the records are those of all of an item's runs that were ever finished."""
-    return len(records) == len(sources.runs.runs.index.intersection(item.runs))
 
 
 def _limit_to(item: Item, records: list[Record], plan: Plan) -> Item:

@@ -16,6 +16,7 @@ import numpy as np
 import pandas as pd
 from matplotlib.axes import Axes
 
+from unlocked._utils.units import format_fraction
 from unlocked.gossip.topology import GRAPHS
 from unlocked.items import style
 from unlocked.items.context import Context
@@ -37,12 +38,7 @@ from unlocked.vision import networks
 
 POINTS = 16  # percentage points of accuracy below the best value that are shown
 NO_RATE = -0.07  # height of marks for learning rates at which all runs diverged: below the axis
-
-
-def fraction(value: float) -> str:
-    """Format a number as a fraction, e.g. `1/4` for 0.25."""
-    return str(Fraction(value).limit_denominator(9999))
-
+fraction = format_fraction  # its earlier name
 
 Look = dict[str, Any]  # options of `Axes.plot`
 ON_RING = {"method": "baseline", "graph": "ring"}
@@ -83,7 +79,8 @@ def compared(frames: Frames) -> dict[str, dict[str, Any]]:
     """
     cases = {label: case for label, (case, _) in FIXED.items()}
     for c in sorted(frames.values("strength"), reverse=True):
-        cases[NAMES["acid"] if c == 1 else WEAKER + fraction(c)] = {"method": "acid", "graph": "ring", "strength": c}
+        label = NAMES["acid"] if c == 1 else WEAKER + format_fraction(c)
+        cases[label] = {"method": "acid", "graph": "ring", "strength": c}
     on_ring = [(label, case) for label, case in cases.items() if case.get("graph") == "ring"]
     for name, (label, case) in itertools.product(frames.values("graph"), on_ring):
         if name != "ring" and (name, case["method"]) != ("complete", "baseline"):

@@ -10,6 +10,7 @@ import itertools
 import numpy as np
 import pandas as pd
 
+from unlocked._utils.units import format_fraction
 from unlocked.gossip import stationary, topology
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.stationary import CURVATURES, Problem, Spectrum
@@ -18,7 +19,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import settled
 from unlocked.items.output import Canvas, drawn_from
-from unlocked.papers.acid.items.comparisons import WEAKER, fraction, look_of
+from unlocked.papers.acid.items.comparisons import WEAKER, look_of
 from unlocked.papers.acid.items.methods import COLORS, NAMES, color_of_size, reference
 
 CASES = ["optim.lr", "optim.momentum", "quadratic.heterogeneous"]
@@ -176,7 +177,7 @@ def stability(numbers: pd.DataFrame, _: Context) -> Canvas:
     style.log_ticks(left, sorted(numbers["workers"].unique()))
     middle.set(xscale="log", xlabel="strength c of A²CiD²")
     style.log_ticks(middle, ticks := [1 / 64, 1 / 16, 1 / 4, 1, 4])
-    middle.set_xticklabels(map(fraction, ticks))
+    middle.set_xticklabels(map(format_fraction, ticks))
     right.set(xlabel="epochs")
     style.panel((left, middle, right), ["largest stable, by workers", "largest stable, by strength", "in trainings"])
     style.shared_legend(figure, 4)

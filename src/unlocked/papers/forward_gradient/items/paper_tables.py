@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from fractions import Fraction
 
 import pandas as pd
 
+from unlocked._utils.units import format_fraction
 from unlocked.forward_gradient.method import Method
 from unlocked.items.comparison import compare_cells, tabulate_cells
 from unlocked.items.context import Context
@@ -107,7 +107,7 @@ def _describe_runs(context: Context) -> list[str]:
     hidden = [(cell, name) for cell, name in cells if cell.settings.get("auxiliary") in ("cnn", "mlp")]
     narrowest = min((widths[name] / cell.settings["model.width"] for cell, name in hidden), default=1)
     if narrowest < 1:
-        share = Fraction(narrowest).limit_denominator(999)
+        share = format_fraction(narrowest)
         notes.append(f"Our auxiliary nets have {share} of the paper's width, which weakens local guesses and targets.")
     return [*notes, context.learning_rates(by_method(frames), "method")]
 
