@@ -543,7 +543,8 @@ gap_to_allreduce:
   title: the gap to all-reduce against the communication rate
   caption: >
     The complete graph of 16 workers. The more often they average, the less their models differ; if these differences
-    cause the gap to all-reduce, it closes as the rate grows.
+    cause the gap to all-reduce, it closes as the rate grows. Where gradients are clipped, all-reduce clips their mean,
+    and gossip that of each worker.
   build: unlocked.papers.acid.items.tables.gap_to_allreduce
   panels: { final: [test_accuracy, average_train_loss] }
   seeds: 1

@@ -38,7 +38,7 @@ acid:
       <<: &scale_model { regimes: [scale_model], seeds: 1 }
       note: "Thinned: one seed, and only the ring."
       needs:
-        - grid: { method: allreduce, workers: 16 }
+        - grid: { method: allreduce, workers: [16, 64] }
         - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
         - grid: &accelerated_rings { <<: *rings, method: acid, workers: 64 }
     larger_setting: &large
@@ -109,7 +109,9 @@ acid:
             optim.warmup_epochs: 0.1
             evaluation.points: 2
             evaluation.workers: never
-        - grid: { <<: *short, method: baseline, graph: complete, rate: [1.0, 4.0, 16.0] }
+        - grid: &often { <<: *short, method: baseline, graph: complete, rate: [1.0, 4.0, 16.0] }
+        - grid: { <<: *short, optim.clip: 1.0 }
+        - grid: { <<: *often, rate: 16.0, optim.clip: 1.0 }
     networks:
       note: >
         The perceptron has three times its best learning rate, which favours A²CiD². Thinned: the convolutional nets are
@@ -359,12 +361,13 @@ forward_gradient:
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
     auxiliary_width:
       regimes: [one_rate]
-      note: "Thinned: no local learning with 32 hidden channels."
+      note: "Thinned: local learning with 32 hidden channels has one seed."
       needs:
         - grid: { target: global, guess: global }
         - { grid: &learned { target: local, guess: local, auxiliary: cnn }, regimes: [narrow] }
         - { grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }, regimes: [narrow] }
         - grid: *local
+        - grid: { <<: *learned, seed: 0 }
     accuracy_8_blocks:
       <<: &narrow { regimes: [narrow] }
       note: >

@@ -41,7 +41,9 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
         context = builds.context(item, sources.plan, to_frames(records))
         made = builds.draw_item(item, context)
     elif item.cells and not item.config.needs:  # final accuracies are in the table of runs; other cells say "not run"
-        context = builds.context(item, sources.plan, runs_without_histories(item, sources))
+        trained = replace(item, runs=tuple(finished) or item.runs)  # the caption names only the settings of these
+        context = builds.context(trained, sources.plan, runs_without_histories(item, sources))
+        context = replace(context, planned=len(item.runs))
         made = builds.draw_item(item, context)
     elif (path := sources.found(stem.with_suffix(".csv"))).is_file():
         refuse_others(item, sources)

@@ -191,9 +191,15 @@ def batch_norm(context: Context) -> Table:
     return tabulate(shown, "{row}", cells, corner="test accuracy (%)", notes=notes)
 
 
+def _mark_clipped(frames: Frames) -> pd.Series:
+    """Return the ending of each run's label, which says whether its gradients are clipped."""
+    return frames.column("optim.clip").notna().map({True: ", clipped", False: ""})
+
+
 def gap_to_allreduce(context: Context) -> Table:
     rates = {f"{NAMES['baseline']}, {rate:g} com/∇": {"rate": rate} for rate in sorted(context.frames.values("rate"))}
     frames = context.frames.labelled(rates | {NAMES["allreduce"]: {"method": "allreduce"}})
+    frames = frames.assign(row=frames.column("row").astype(str) + _mark_clipped(frames))
     shown = frames.summary(["row"], accuracy="test_accuracy", loss="average_train_loss")
     cells = {"test accuracy (%)": mean_deviation("accuracy"), "training loss": mean_deviation("loss", ".3f", 1.0)}
     notes = (f"{OVER_SEEDS}. com/∇: communications per gradient.", context.learning_rates(frames, "row"))
@@ -203,8 +209,8 @@ def gap_to_allreduce(context: Context) -> Table:
 def networks_on_the_ring(context: Context) -> Table:
     rows = {label: case for label, case in RATE_ROWS.items() if case["method"] != "acid" or case["rate"] == 1}
     frames = context.frames.labelled(rows)
-    clipped = frames.column("optim.clip").notna().map({True: ", clipped", False: ""})
-    frames = frames.assign(network=frames.column("model.name").map(lambda name: NETWORKS[name].title) + clipped)
+    titles = frames.column("model.name").map(lambda name: NETWORKS[name].title)
+    frames = frames.assign(network=titles + _mark_clipped(frames))
     shown = frames.summary(["row", "network"], "test_accuracy", "test_loss")
     cells = {
         "{network} (%)": mean_deviation("test_accuracy"),
