@@ -36,11 +36,19 @@ acid:
         - grid: { method: acid, graph: ring, workers: 16 }
     table_4:
       <<: &scale_model { regimes: [scale_model], seeds: 1 }
-      note: "Thinned: one seed, and only the ring."
+      note: "Thinned: one seed, only the ring, and the complete graph of 64."
       needs:
         - grid: { method: allreduce, workers: [16, 64] }
+        - grid: { method: baseline, graph: complete, pairing: availability, workers: 64 }
         - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
         - grid: &accelerated_rings { <<: *rings, method: acid, workers: 64 }
+    doubled_rate:
+      <<: *scale_model
+      note: "Thinned: one seed."
+      caption: >
+        Training loss of the workers (mean over their mini-batches) and consensus distance on a ring of 64 workers, for
+        the asynchronous baseline at one and at two communications per gradient and for A²CiD² at one.
+      needs: [{ grid: { <<: *rings, workers: 64, rate: [1.0, 2.0] } }, { grid: *accelerated_rings }]
     larger_setting: &large
       seeds: 1
       note: >
@@ -74,7 +82,7 @@ acid:
         - grid: { method: allreduce, workers: 64 }
     figure_4:
       <<: *scale_model
-      note: "Thinned: one seed, and only the runs of table 4."
+      note: "Thinned: one seed, and only the rings of table 4."
       needs: [{ grid: *rings }, { grid: *accelerated_rings }]
     figure_5: *one_size
     table_5:
