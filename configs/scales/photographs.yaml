@@ -42,13 +42,6 @@ acid:
         - grid: { method: baseline, graph: complete, pairing: availability, workers: 64 }
         - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
         - grid: &accelerated_rings { <<: *rings, method: acid, workers: 64 }
-    doubled_rate:
-      <<: *scale_model
-      note: "Thinned: one seed."
-      caption: >
-        Training loss of the workers (mean over their mini-batches) and consensus distance on a ring of 64 workers, for
-        the asynchronous baseline at one and at two communications per gradient and for A²CiD² at one.
-      needs: [{ grid: { <<: *rings, workers: 64, rate: [1.0, 2.0] } }, { grid: *accelerated_rings }]
     larger_setting: &large
       seeds: 1
       note: >
@@ -66,13 +59,13 @@ acid:
             clock.variation: 0.3
             clock.latency: 5.0e-5
             clock.bandwidth: 1.25e+9
-        - grid: &twice { <<: *cluster, method: baseline, graph: ring, pairing: availability, rate: [1.0, 2.0] }
-        - grid: &accelerated { <<: *cluster, method: acid, graph: ring, pairing: availability, rate: 1.0 }
+        - grid: { <<: *cluster, method: baseline, graph: ring, pairing: availability, rate: [1.0, 2.0] }
+        - grid: { <<: *cluster, method: acid, graph: ring, pairing: availability, rate: 1.0 }
     larger_setting_statistics: *large
     figure_1: &one_size
-      seeds: 1
-      note: "Thinned: one seed, and only 16 workers."
-      needs: [{ grid: *twice }, { grid: *accelerated }]
+      <<: *scale_model
+      note: "Thinned: one seed, and only 64 workers."
+      needs: [{ grid: { <<: *rings, workers: 64, rate: [1.0, 2.0] } }, { grid: *accelerated_rings }]
     figure_3:
       <<: *perceptron
       note: "Thinned: n = 8 and 32 are left out."

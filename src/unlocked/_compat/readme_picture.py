@@ -86,8 +86,7 @@ def drawn(reduced: Sources, photographs: Sources, blocks: Frames) -> Figure:
     left.legend(fontsize=6)
     gains(middle, pd.concat([verdicts.assign(scale=name) for name, verdicts in both.items()]))
     bars(right, blocks)
-    plan = photographs.plan
-    largest = max(plan.runs[name].get("workers") for name in plan.item("acid_doubled_rate").runs)
+    largest = photographs.plan.scale.plain()["acid"]["largest"]
     titles = [
         f"{largest} workers on a ring, CIFAR-10",
         "effect of A²CiD² on test accuracy",

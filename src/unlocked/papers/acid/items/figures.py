@@ -52,7 +52,7 @@ def doubled_rate(numbers: pd.DataFrame, context: Context) -> Canvas:
     draw_curves(numbers, panels, ["method", "rate"], at_rate)
     axes[0].set(xlabel=EPOCHS, ylabel=LOSS, yscale="log")
     axes[1].set(xlabel=EPOCHS, ylabel=f"consensus distance {DISTANCE}", yscale="log")
-    where = f"ring of {max(context.frames.values('workers'))} workers"
+    where = f"ring of {context.settings.largest} workers"
     style.panel(axes, [f"training loss, {where}", f"consensus distance, {where}"])
     style.shared_legend(figure, 3)
     return figure
