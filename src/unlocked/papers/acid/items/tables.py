@@ -199,7 +199,7 @@ def _mark_clipped(frames: Frames) -> pd.Series:
 def gap_to_allreduce(context: Context) -> Table:
     rates = {f"{NAMES['baseline']}, {rate:g} com/∇": {"rate": rate} for rate in sorted(context.frames.values("rate"))}
     frames = context.frames.labelled(rates | {NAMES["allreduce"]: {"method": "allreduce"}})
-    frames = frames.assign(row=frames.column("row").astype(str) + _mark_clipped(frames))
+    frames = frames.assign(row=frames.column("row") + _mark_clipped(frames))
     shown = frames.summary(["row"], accuracy="test_accuracy", loss="average_train_loss")
     cells = {"test accuracy (%)": mean_deviation("accuracy"), "training loss": mean_deviation("loss", ".3f", 1.0)}
     notes = (f"{OVER_SEEDS}. com/∇: communications per gradient.", context.learning_rates(frames, "row"))
