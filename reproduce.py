@@ -28,6 +28,7 @@ ROOT = Path(__file__).resolve().parent
 VENV = ROOT / ".venv"
 PYTHON = VENV / "bin" / "python"
 STAMP = VENV / "made-from"
+INSTALL = (str(PYTHON), "-m", "pip", "--disable-pip-version-check", "install", "--quiet")
 # What the wheels of torch in requirements.lock are built for
 NEWEST_PYTHON = (3, 14)
 OLDEST_MACOS = (14, 0)
@@ -49,9 +50,21 @@ def wanted():
 
 def pip(*arguments):
     """Run pip inside the environment."""
-    command = [str(PYTHON), "-m", "pip", "--disable-pip-version-check", "install", "--quiet", *arguments]
-    if subprocess.run(command, cwd=ROOT).returncode:
+    if subprocess.run([*INSTALL, *arguments], cwd=ROOT).returncode:
         fail(f"'pip install {' '.join(arguments)}' failed, see above")
+
+
+def _unpack_in_parallel():
+    """Install NVIDIA's libraries, which are half of all bytes, at the same time as the other packages.
+
+    Errors are ignored: the installation of requirements.lock that follows adds what is missing, or reports them.
+    """
+    pins = re.findall(r"(?m)^[\w.-]+==.*", (ROOT / "requirements.lock").read_text())
+    nvidia = [pin for pin in pins if pin.startswith("nvidia-")]
+    halves = filter(None, (nvidia, [pin for pin in pins if pin not in nvidia]))
+    silent = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    for process in [subprocess.Popen([*INSTALL, "--no-compile", "--no-deps", *half], **silent) for half in halves]:
+        process.wait()
 
 
 def _is_older(version, oldest):
@@ -143,6 +156,7 @@ def make_environment():
     python = getattr(sys, "_base_executable", None) or sys.executable
     if subprocess.run([python, "-m", "venv", str(VENV)]).returncode:
         fail("could not make a virtual environment; on Debian and Ubuntu: apt-get install python3-venv")
+    _unpack_in_parallel()
     pip("--no-compile", "-r", "requirements.lock")  # saves two minutes; Python compiles modules when it imports them
     pip("--no-deps", "--no-build-isolation", "-e", ".")
     STAMP.write_text(wanted())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import gc
 import json
 import os
 import subprocess
@@ -26,6 +27,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.store import integrity, record
+from unlocked.training import allocator
 
 settings.register_profile("steady", deadline=None, derandomize=True, max_examples=40)
 settings.register_profile("many", settings.get_profile("steady"), max_examples=2000)  # for --hypothesis-profile=many
@@ -63,6 +65,14 @@ def in_a_fresh_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
         (folder / "paper_figures" / name).symlink_to(config.ROOT / "paper_figures" / name)
     with contextlib.chdir(folder):
         yield
+
+
+@pytest.fixture(scope="module", autouse=True)
+def with_a_small_heap() -> None:
+    """Hide libraries and earlier tests from the garbage collector, which would search them again and again."""
+    allocator.collect_seldom()
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

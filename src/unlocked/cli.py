@@ -450,8 +450,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         paths.use_utf8()
     parsed = parser().parse_args(arguments)
     paths.find_home()
-    if arguments is None and parsed.action is train:  # a program that calls `main` keeps its allocator as it is
+    if arguments is None:  # a program that calls `main` keeps its allocator as it is
         from unlocked.training import allocator
 
-        allocator.keep_freed_memory()
+        allocator.collect_seldom()
+        if parsed.action is train:
+            allocator.keep_freed_memory()
     return run_command(parsed.action, parsed)

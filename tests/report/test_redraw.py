@@ -12,6 +12,7 @@ import pytest
 
 from fakes import fake_sources
 from unlocked.errors import DataError
+from unlocked.items import output
 from unlocked.planning.plan import Plan
 from unlocked.report import build as builds
 from unlocked.report import redraw, runs_table
@@ -53,8 +54,11 @@ def test_caption_names_only_the_settings_that_were_run(tmp_path: Path) -> None:
     assert "ours is CIFAR-10, ResNet-18 at width 1/8, 10 epochs;" in json.loads(about.read_text())["caption"]
 
 
-def test_shipped_histories_give_the_shipped_numbers(plan: Plan, tmp_path: Path) -> None:
+def test_shipped_histories_give_the_shipped_numbers(
+    plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The manual lists the items whose histories are all shipped. Computed from them, their CSV files do not change."""
+    monkeypatch.setattr(output, "pictures", lambda *_: {})  # rendering takes long and changes no number
     known = {line["summary"]["run_id"] for line, _ in read(FIGURES / "reduced" / "runs.zip")}
     complete = {name for name, item in plan.items.items() if item.runs and known.issuperset(item.runs)}
     manual = (FIGURES.parent / "docs" / "tracking.md").read_text()

@@ -81,7 +81,7 @@ def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
         if "=" not in text:
             raise SettingError("override", text, "must look like key=value, e.g. acid.training.optim.lr=0.05")
         try:
-            merged = OmegaConf.merge(merged, OmegaConf.from_dotlist([text]))
+            merged = OmegaConf.unsafe_merge(merged, OmegaConf.from_dotlist([text]))
         except Exception as error:  # the parser of values raises errors of many types
             raise SettingError("override", text, one_line(error)) from None
     return to_plain(merged)
@@ -212,7 +212,7 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
     """Load the scale `name` and apply `overrides`, e.g. `["acid.training.optim.lr=0.05"]`, to its file's values."""
     path = CONFIGS / "scales" / f"{choose('scale', name, scale_names())}.yaml"
     written = migrations.renumber_items(read_yaml(path))
-    given: Any = OmegaConf.merge(written, from_dotlist(overrides))
+    given: Any = OmegaConf.unsafe_merge(written, from_dotlist(overrides))  # copies no nodes
     if "${scale." in str(written):  # as items.yaml refers to the scale; files of 0.1.0 did so, too
         given.scale = OmegaConf.merge({key: plain(build(paper.scale, {})) for key, paper in PAPERS.items()}, given)
     values, idle = migrations.upgrade_scale(to_plain(given), path)

@@ -7,6 +7,7 @@ another disk, `restore_records` restores the records as training would have writ
 
 from __future__ import annotations
 
+import functools
 import inspect
 import io
 import json
@@ -82,25 +83,33 @@ def pack(records: Iterable[Record], path: Path) -> Path:
     return atomically(path, write)
 
 
+@functools.lru_cache(maxsize=2)
+def _unpack(content: bytes) -> tuple[dict[str, str], pd.DataFrame, Mapping[Any, Any]]:
+    """Return each run's line of JSON by id, the histories of all runs, and each run's rows in them.
+
+    Cached, because every table and figure of a scale reads the same file.
+    """
+    with zipfile.ZipFile(io.BytesIO(content)) as archive:
+        head, *lines = archive.read(SETTINGS).decode().splitlines()
+        if (version := json.loads(head)["format"]) > FORMAT:
+            raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
+        table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
+    by_id = {json.loads(line)["summary"]["run_id"]: line for line in lines}
+    return by_id, table.drop(columns="run").astype(HISTORY), table.groupby("run", observed=True).indices
+
+
 def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
     """Yield the settings and summary of every run in such a file, or of those in `only`, with its history.
 
     Raises `DataError` if the file cannot be read.
     """
     try:
-        with zipfile.ZipFile(path) as archive:
-            head, *lines = map(json.loads, archive.read(SETTINGS).decode().splitlines())
-            if head["format"] > FORMAT:
-                raise ValueError(f"it has format {head['format']}, of a later version; this one reads up to {FORMAT}")
-            table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
+        lines, histories, rows = _unpack(path.read_bytes())
     except Exception as error:  # a damaged file can raise anything
         raise DataError(f"{path}: cannot be read ({named(error)})") from None
-    rows = table.groupby("run", observed=True).indices
-    histories = table.drop(columns="run").astype(HISTORY)
-    for line in lines:
-        name = line["summary"]["run_id"]
+    for name, line in lines.items():
         if only is None or name in only:
-            yield line, histories.take(rows[name])
+            yield json.loads(line), histories.take(rows[name])
 
 
 def list_ids(path: Path) -> set[str]:

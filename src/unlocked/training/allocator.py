@@ -1,7 +1,7 @@
 """Lets a process that trains keep the memory that it frees.
 
 glibc gives large blocks back to the kernel at once, so every training step would fault its tensors in again, page by
-page. Only `unlocked train` and the workflow change this: a program that imports the methods keeps its allocator.
+page. Only the `unlocked` command and the workflow change this: a program that imports the methods keeps its allocator.
 """
 
 from __future__ import annotations
@@ -16,9 +16,14 @@ OPTIONS = {"MALLOC_MMAP_MAX_": (-4, 0), "MALLOC_TRIM_THRESHOLD_": (-1, 2**31 - 1
 YOUNG_OBJECTS = 50_000  # new objects after which Python looks for cycles; with its 700, it does so many times a step
 
 
+def collect_seldom() -> None:
+    """Look for unreachable cycles less often than Python does by default. It also speeds up importing torch."""
+    gc.set_threshold(YOUNG_OBJECTS)
+
+
 def keep_freed_memory() -> None:
     """Keep freed memory for reuse, in this process and those that it starts. A user's own variables still hold."""
-    gc.set_threshold(YOUNG_OBJECTS)
+    collect_seldom()
     if (glibc := _load_glibc()) is None:
         return
     for name, (number, value) in OPTIONS.items():
