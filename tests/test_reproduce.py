@@ -110,3 +110,12 @@ def test_a_shared_environment_stays_as_it_is(clone):
     (other / ".venv").symlink_to(clone / ".venv")
     assert make_environment(other) == ""
     assert_works_by_itself(clone)
+
+
+def test_two_processes_unpack_every_package_once(reproduce, monkeypatch, tmp_path):
+    """Their failure ends nothing, because the installation that follows reports it."""
+    pip = "import os, sys; print(*sys.argv[4:], sep='\\n', file=open(f'{sys.argv[1]}/{os.getpid()}', 'w')); sys.exit(1)"
+    monkeypatch.setattr(reproduce, "INSTALL", (sys.executable, "-c", pip, str(tmp_path)))
+    reproduce._unpack_in_parallel()
+    first, second = (path.read_text().splitlines() for path in tmp_path.iterdir())
+    assert sorted(first + second) == sorted((ROOT / "requirements.lock").read_text().splitlines())

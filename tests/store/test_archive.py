@@ -47,6 +47,19 @@ def test_the_same_records_give_the_same_bytes(packed, tmp_path):
     assert archive.pack(records, tmp_path / "again.zip").read_bytes() == path.read_bytes()
 
 
+def test_what_was_read_before_does_not_change_what_is_read(packed):
+    """Neither a caller's changes to its result nor an earlier content of the file show in a later result."""
+    runs, records, path = packed
+    line, read = next(archive.read(path))
+    line["summary"].clear()
+    read.loc[:, "value"] = -1.0
+    line, read = next(archive.read(path))
+    assert line["summary"]["run_id"] == records[0].run_id
+    assert read["value"].iloc[0] == records[0].history["value"].iloc[0] == 1.0
+    archive.pack(records[1:], path)
+    assert [line["summary"]["run_id"] for line, _ in archive.read(path)] == [*runs][1:]
+
+
 def test_the_folder_and_account_of_the_author_are_not_passed_on(packed, tmp_path):
     runs, (one, _), _ = packed
     passed_on = replace(one.run.runtime, threads=3)
