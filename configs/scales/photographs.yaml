@@ -41,7 +41,7 @@ acid:
         - grid: { method: allreduce, workers: [16, 64] }
         - grid: { method: baseline, graph: complete, pairing: availability, workers: 64 }
         - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
-        - grid: &accelerated_rings { <<: *rings, method: acid, workers: 64 }
+        - grid: &accelerated_rings { <<: *rings, method: acid }
     larger_setting: &large
       seeds: 1
       note: >
@@ -65,7 +65,9 @@ acid:
     figure_1: &one_size
       <<: *scale_model
       note: "Thinned: one seed, and only 64 workers."
-      needs: [{ grid: { <<: *rings, workers: 64, rate: [1.0, 2.0] } }, { grid: *accelerated_rings }]
+      needs:
+        - grid: { <<: *rings, workers: 64, rate: [1.0, 2.0] }
+        - grid: { <<: *accelerated_rings, workers: 64 }
     figure_3:
       <<: *perceptron
       note: "Thinned: n = 8 and 32 are left out."
