@@ -1,7 +1,7 @@
 """Lets a process that trains keep the memory that it frees.
 
 glibc gives large blocks back to the kernel at once, so every training step would fault its tensors in again, page by
-page. Only the `unlocked` command and the workflow change this: a program that imports the methods keeps its allocator.
+page. Only `unlocked train` and the workflow change this: a program that imports the methods keeps its allocator.
 """
 
 from __future__ import annotations
