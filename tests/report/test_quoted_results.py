@@ -16,7 +16,7 @@ from unlocked.errors import DataError
 from unlocked.papers import PAPERS
 from unlocked.planning.config import CONFIGS, ROOT
 from unlocked.planning.plan import Plan
-from unlocked.report import docs, docs_blocks, gallery, headline, html, html_images
+from unlocked.report import docs, docs_blocks, gallery, headline, html, html_images, overview
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.tracking import reports
 
@@ -51,6 +51,12 @@ def verdicts(sources):
 def test_what_is_quoted_is_current(sources):
     """`unlocked docs --write` updates it."""
     assert docs.list_stale(sources) == []
+
+
+def test_the_overview_tells_gossip_on_different_graphs_apart(sources):
+    points = overview.list_points(sources).query("paper == 'acid'")
+    assert {"baseline, ring, n = 64", "baseline, complete, n = 64"} <= {*points["label"]}
+    assert not points.duplicated(["color", "marker"]).any()
 
 
 MEANS = [  # row of the README; the shipped table with the same runs, and its row and column

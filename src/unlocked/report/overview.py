@@ -41,7 +41,9 @@ def _style_cell(paper: str, cell: TableCell) -> tuple[str, str, str]:
     """Return the label, colour and marker of a cell's method."""
     own = cell.settings
     if paper == "acid":
-        return f"{NAMES[own['method']]}, n = {own['workers']}", COLORS[own["method"]], MARKERS.get(own["workers"], "o")
+        name = ", ".join(filter(None, [NAMES[own["method"]].removeprefix("asynchronous "), own.get("graph")]))
+        color = style.SKY if own.get("graph") == "complete" else COLORS[own["method"]]
+        return f"{name}, n = {own['workers']}", color, MARKERS.get(own["workers"], "o")
     method = Method(own["target"], own["guess"])
     label = ", ".join(filter(None, [method.label, SPACES.get(own.get("space", ""))]))
     return label, method.colour, MARKERS.get(own.get("space", ""), "o")
@@ -62,7 +64,7 @@ def list_points(sources: Sources) -> pd.DataFrame:
 
 def draw_overview(points: pd.DataFrame) -> Figure:
     """Draw the result of `list_points`, a panel per paper. Points of fewer than three seeds are hollow."""
-    figure, axes = style.new(1, len(PAPERS), height=2.3)
+    figure, axes = style.new(1, len(PAPERS), height=2.9)
     titles = []
     for ax, (key, paper) in zip(axes, PAPERS.items(), strict=True):
         own = points[points["paper"] == key]
