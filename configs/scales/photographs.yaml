@@ -36,10 +36,10 @@ acid:
         - grid: { method: acid, graph: ring, workers: 16 }
     table_4:
       <<: &scale_model { regimes: [scale_model], seeds: 1 }
-      note: "Thinned: one seed, only the ring, and the complete graph of 64."
+      note: "Thinned: one seed, only 16 and 64 workers, and no exponential graph."
       needs:
         - grid: { method: allreduce, workers: [16, 64] }
-        - grid: { method: baseline, graph: complete, pairing: availability, workers: 64 }
+        - grid: &complete { method: baseline, graph: complete, pairing: availability, workers: [16, 64] }
         - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
         - grid: &accelerated_rings { <<: *rings, method: acid }
     larger_setting: &large
@@ -69,11 +69,11 @@ acid:
         - grid: { <<: *rings, workers: 64, rate: [1.0, 2.0] }
         - grid: { <<: *accelerated_rings, workers: 64 }
     figure_3:
-      <<: *perceptron
-      note: "Thinned: n = 8 and 32 are left out."
+      <<: *scale_model
+      note: "Thinned: one seed, and only 16 and 64 workers."
       needs:
-        - grid: { method: baseline, graph: complete, workers: [4, 16, 64] }
-        - grid: { method: baseline, graph: complete, workers: 64, rate: 2.0 }
+        - grid: *complete
+        - grid: { <<: *complete, workers: 64, rate: 2.0 }
         - grid: { method: allreduce, workers: 64 }
     figure_4:
       <<: *scale_model
