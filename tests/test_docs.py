@@ -112,8 +112,9 @@ def test_links_and_snippets(page: Path) -> None:
         assert not heading or heading in anchors or f'<a id="{heading}">' in path.read_text(), target
     for snippet in blocks(page, "python"):
         ast.parse(snippet)
-    for path in re.findall(r"`((?:src|configs|docs|examples|tests|workflow|benchmarks|profiles)/[\w./-]+\w)`", text):
-        assert (ROOT / path).exists(), path
+    for word in " ".join(re.findall(r"`([^`]+)`", text)).split():
+        if re.fullmatch(r"(src|configs|docs|examples|tests|workflow|benchmarks|profiles)/[\w./-]+\w", word):
+            assert (ROOT / word).exists(), word
 
 
 def test_the_readme_begins_with_commands_and_results() -> None:
