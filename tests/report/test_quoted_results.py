@@ -53,6 +53,18 @@ def test_what_is_quoted_is_current(sources):
     assert docs.list_stale(sources) == []
 
 
+def test_the_overview_measures_gaps_from_the_references_of_the_main_tables(sources):
+    """A line through a weaker backpropagation, as that of 16 blocks, would hide the gap of local guesses."""
+    references = (
+        headline.compare_acid(sources, 16)["all-reduce"],
+        dict(headline.compare_forward(sources))["backpropagation"],
+    )
+    figure = overview.draw_overview(overview.list_points(sources))
+    for ax, reference in zip(figure.axes, references, strict=True):
+        (line,) = (line for line in ax.lines if line.get_linestyle() == "--")
+        assert line.get_xy1() == pytest.approx((float(reference.cell.value), reference.accuracies.mean()), abs=1e-3)
+
+
 def test_the_overview_tells_gossip_on_different_graphs_apart(sources):
     points = overview.list_points(sources).query("paper == 'acid'")
     assert {"baseline, ring, n = 64", "baseline, complete, n = 64"} <= {*points["label"]}

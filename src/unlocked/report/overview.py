@@ -86,7 +86,8 @@ def _draw_points(ax: Axes, points: pd.DataFrame) -> None:
     handles = {point.label: _make_handle(point.color, point.marker) for point in points.itertuples()}
     if (points["seeds"] < FEWEST).any():
         handles["hollow: fewer than three seeds"] = _make_handle("0.4", "o", face="white")
-    for reference in points[points["color"] == style.BLACK].head(1).itertuples():  # all-reduce, or backpropagation
+    references = points[points["color"] == style.BLACK]  # all-reduce, or backpropagation
+    for reference in references.sort_values("published").tail(1).itertuples():  # the paper's best
         line: dict[str, Any] = {"color": "0.55", "linewidth": 0.7, "linestyle": "--", "zorder": 0}
         handles["gaps as published"] = ax.axline((reference.published, reference.ours), slope=1, **line)
     _add_legend(ax, list(handles.values()), list(handles))
