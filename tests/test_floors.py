@@ -1,4 +1,4 @@
-"""Tests the code's structure: imports between layers, independent methods, types."""
+"""Tests the code's structure: imports between layers, independent methods, types, lint."""
 
 from __future__ import annotations
 
@@ -138,4 +138,14 @@ def test_the_steps_from_settings_to_records_know_no_paper() -> None:
 def test_types_agree() -> None:
     """mypy finds no errors with the settings in pyproject.toml."""
     done = subprocess.run([sys.executable, "-m", "mypy"], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.skipif(find_spec("ruff") is None, reason="ruff is not installed")
+@pytest.mark.parametrize("command", ["check", "format --check"])
+def test_lint(command):
+    """Only the project's own code is checked, not what a user has added beside it."""
+    code = ["src", "tests", "benchmarks", "docs", "examples", "notebooks", "reproduce.py", "setup.py"]
+    ruff = [sys.executable, "-m", "ruff", *command.split(), "--no-cache", *code]
+    done = subprocess.run(ruff, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
