@@ -16,6 +16,7 @@ from pathlib import Path
 import pandas as pd
 
 from unlocked._utils.console import say
+from unlocked.analysis import claims, verdict_items
 from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.items.context import Context
@@ -48,8 +49,11 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     elif (path := sources.found(stem.with_suffix(".csv"))).is_file():
         refuse_others(item, sources)
         context = builds.context(item, sources.plan, runs_without_histories(item, sources))
+        numbers = output.read_numbers(path)
+        if item.paper == CLAIMS:
+            numbers = _judge_completed(numbers, records, context)
         try:
-            made = from_files(item, replace(context, numbers=output.read_numbers(path)), path)
+            made = from_files(item, replace(context, numbers=numbers), path)
         except KeyError as error:
             return as_shipped(stem, item, figures, str(error))
     else:
@@ -61,6 +65,20 @@ def _limit_to(item: Item, records: list[Record], plan: Plan) -> Item:
     """Return an item with only the runs of these records. Its caption counts the experiments that are missing."""
     missing = {plan.runs[name].group for name in item.runs} - {one.run.group for one in records}
     return replace(item, runs=tuple(one.run_id for one in records), left_out=item.left_out + len(missing))
+
+
+def _judge_completed(shipped: pd.DataFrame, records: list[Record], context: Context) -> pd.DataFrame:
+    """Return the shipped verdicts, with new ones for the claims that lacked runs and now have records of all."""
+    known = {one.run_id for one in records}
+    lacking = {*shipped.loc[shipped["verdict"] == claims.NOT_RUN, "id"]}
+    completed = {name: own for name, own in context.claims.items() if name in lacking and known.issuperset(own.runs)}
+    if not (completed and records):
+        return shipped
+    judged = verdict_items.judge_claims(replace(context, claims=completed, frames=to_frames(records)))
+    rows = [
+        judged[judged["id"] == name] if name in completed else old for name, old in shipped.groupby("id", sort=False)
+    ]
+    return pd.concat(rows, ignore_index=True)
 
 
 def refuse_others(item: Item, sources: Sources) -> None:
