@@ -1,6 +1,7 @@
 # Scale models of both papers, small enough for two cores: CIFAR-10, and ResNet-18 with BatchNorm and an eighth of the
 # width. Gossip keeps the paper's recipe and its number of gradients per worker (regime `scale_model`); our own studies
 # of it train for ten epochs. Forward gradients keep the paper's auxiliary nets and learning rates.
+# Apart from the items on request, the runs of this file are exactly the shipped ones.
 format: 3
 about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
 seeds: [0, 1, 2]
@@ -255,7 +256,7 @@ acid:
       <<: &many { values: { workers: 64 } }
       note: With 16 workers, trainings have ten epochs of all images, far fewer than the paper's.
       needs:
-        - { grid: { <<: *rings, method: [baseline, acid], workers: 64, seed: "${seeds}" }, regimes: [scale_model] }
+        - { grid: { <<: *rings, method: [baseline, acid], workers: 64, seed: 0 }, regimes: [scale_model] }
         - grid: { method: [baseline, acid], graph: ring, workers: 16 }
     A2:
       <<: *many
@@ -266,8 +267,8 @@ acid:
         - { grid: { method: baseline, graph: ring, workers: 16, rate: 2.0 }, regimes: *two_nets }
         - { grid: &single { method: acid, graph: ring, workers: 16, rate: 1.0 }, regimes: *two_nets }
         - { grid: { <<: *single, dynamics: released }, regimes: [mlp] }
-        - { grid: { <<: *rings, workers: 64, rate: 2.0 }, regimes: [scale_model] }
-        - { grid: { <<: *rings, workers: 64, method: acid }, regimes: [scale_model] }
+        - { grid: { <<: *rings, workers: 64, rate: 2.0, seed: 0 }, regimes: [scale_model] }
+        - { grid: { <<: *rings, workers: 64, method: acid, seed: 0 }, regimes: [scale_model] }
     A8: &not_run { needs: [] }
     A9: *not_run
     A10: { needs: [{ grid: { <<: *single, method: [baseline, acid] }, regimes: [perceptron, batch_norm] }] }
@@ -327,16 +328,22 @@ forward_gradient:
         - grid: &noise { target: global, guess: random, space: [weight, activity] }
         - grid: { <<: *noise, guess: local, auxiliary: cnn }
         - grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn, seed: "${seeds}" }
-    B5: *one_rate
+    B5: { <<: *one_rate, seeds: [0] }
+    B6:
+      needs:
+        - grid: { <<: *noise, guess: local, auxiliary: cnn }
+        - grid: { target: global, guess: frozen }
     B7: *one_rate
-    B9: *one_rate
-    B10: *one_rate
+    B9: { seeds: [0], note: Random guesses have the paper's learning rates in both nets. }
+    B10: *not_run
+    B11: *not_run
+    B12: *not_run
     B14: { <<: *not_run, experiments: [] }
   data_sets:
     imagenet32: { data.name: "${forward_gradient.large.data}", data.size: 32, optim.epochs: 5 }
     cifar100: { data.name: cifar100 }
     fashion_mnist: { data.name: fashion_mnist }
-  thinning:
+  thinning: # a rule without `seeds` leaves its experiments out
     # three seeds for backpropagation and the local guess of a cnn, in 8 blocks; one for all else
     - { when: { model.name: resnet18_16 }, seeds: 1 }
     - { when: { data.name: [cifar100, fashion_mnist] }, seeds: 1 }
@@ -345,21 +352,35 @@ forward_gradient:
     - { when: { guess: [random, ntk, fixed_ntk] }, seeds: 1 }
     - { when: { auxiliary: [mlp, linear, predsim] }, seeds: 1 }
     - { when: { item: table_6 }, seeds: 1 }
-    - { when: { item: figure_2, guess: global }, seeds: 1 }
+    - { when: { probes: cnn }, seeds: 1 }
     # Gaussian guesses, which the paper finds as good as Rademacher ones
     - when: { distribution: rademacher }
-    - when: { model.name: resnet18_16, item: [table_5, table_6, table_7, table_9, table_11, table_12] }
-    - when: { model.name: resnet18_16, item: table_4, guess: random }
-    - when: { item: table_5, guess: [ntk, random], auxiliary: [mlp, linear] }
-    - when: { item: table_12, guess: [ntk, random], target: local }
-    # on other data and at another width, the main methods with a cnn
-    - when: { data.name: &others [imagenet32, cifar100, fashion_mnist], auxiliary: [mlp, linear] }
-    - when: { data.name: *others, guess: ntk }
-    - when: { data.name: *others, target: local, guess: random }
-    - when: { data.name: imagenet32, model.name: resnet18_16 }
-    - when: { item: [table_8, table_10], auxiliary: [mlp, linear] }
-    - when: { item: [table_8, table_10], space: activity }
-    - when: { item: [table_8, table_10], guess: ntk }
+    # beyond the main methods, linear auxiliary nets, which take half the time
+    - when: { auxiliary: [cnn, mlp], item: [table_5, table_6, table_11] }
+    - when: { auxiliary: [cnn, mlp], item: [table_4, figure_2], guess: random }
+    - when: { auxiliary: mlp, target: local }
+    - when: { auxiliary: mlp, guess: ntk }
+    - when: { item: [table_5, table_12], guess: [ntk, random] }
+    - when: { item: table_12, target: global }
+    - when: { item: [table_5, table_11], space: activity }
+    - when: { probes: cnn, space: activity }
+    # 16 blocks
+    - when: { <<: &sixteen { model.name: resnet18_16 }, auxiliary: mlp }
+    - when: { <<: *sixteen, item: [table_5, table_6, table_7, table_9, table_11, table_12] }
+    - when: { <<: *sixteen, item: [table_4, figure_7], target: local, auxiliary: cnn }
+    - when: { <<: *sixteen, item: table_4, guess: random }
+    - when: { <<: *sixteen, guess: ntk }
+    - when: { <<: *sixteen, auxiliary: linear, space: activity }
+    - when: { <<: *sixteen, probes: cnn }
+    # other data
+    - when: { data.name: cifar100 }
+    - when: { data.name: imagenet32, guess: [local, ntk, random] }
+    - when: { data.name: imagenet32, <<: *sixteen }
+    - when: { data.name: fashion_mnist, target: local, guess: random }
+    # on other data and at another width, a cnn and guesses in the weights
+    - when: { item: &elsewhere [table_7, table_8, table_9, table_10], auxiliary: [mlp, linear] }
+    - when: { item: *elsewhere, space: activity }
+    - when: { item: *elsewhere, guess: ntk }
     - when: { model.width: [2, 4] }
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
     auxiliary_width:

@@ -786,7 +786,8 @@ def test_claims_can_be_judged_before_anything_is_trained(quick: Plan, tmp_path: 
     assert not (rows[["claim", "source", "statistic", "conditions", "threshold"]] == "").any().any()
 
 
-LEFT_OUT = {"photographs": r"(A8|A9|B14)\..*|(A2|A10)\..*_conv.*|B3\..*_ntk"}  # parts for which a scale plans no runs
+# parts for which a scale plans no runs
+LEFT_OUT = {"photographs": r"(A8|A9|B10|B11|B12|B14)\..*|(A2|A10)\..*_conv.*|B3\..*_ntk|B6\..*_learning"}
 
 
 @pytest.mark.parametrize("scale", sorted(set(config.scale_names()) - {"quick"}))
@@ -802,6 +803,20 @@ def test_every_part_finds_its_runs_at_every_scale(scale: str) -> None:
     rows = claims.table(plan.claims, with_random_metrics(plan))
     left_out = (rows["id"] + "." + rows["part"]).str.fullmatch(LEFT_OUT.get(scale, ""))
     assert (rows["verdict"] == NOT_RUN).tolist() == left_out.tolist()
+
+
+@pytest.mark.parametrize(("seeds", "verdict"), [("[0,1]", PIPELINE_CHECK), ("[0,1,2]", claims.FEW_SEEDS)])
+def test_one_seed_is_a_pipeline_check_only_if_the_scale_is_one(seeds, verdict):
+    plan = Plan("quick", [f"seeds={seeds}", "forward_gradient.claims.B8.seeds=[0]"], only=["claims_verdicts"])
+    plan.claims = {"B8": plan.claims["B8"]}
+    (row,) = claims.table(plan.claims, with_random_metrics(plan)).itertuples()
+    assert (row.verdict, row.claim_verdict, row.n) == (verdict, verdict, 1)
+    assert math.isfinite(row.effect)
+
+
+def test_with_too_few_seeds_the_part_against_the_claim_is_shown():
+    part = {"verdict": claims.FEW_SEEDS, "claim_verdict": claims.FEW_SEEDS, "limit": False, "threshold": "> 0"}
+    assert claims.deciding_part([part | {"effect": effect} for effect in (20, -2, 3)])["effect"] == -2
 
 
 def test_a_scale_can_change_the_values_of_a_claim() -> None:

@@ -111,6 +111,28 @@ def test_claims_need_the_histories_of_all_runs_that_are_known(tmp_path: Path, mo
     assert numbers.read_bytes() == (made.figures / numbers.relative_to(tmp_path)).read_bytes()
 
 
+def test_a_claim_is_judged_once_its_runs_are_shipped(plan, tmp_path, monkeypatch):
+    """B12 has all its histories and is judged again. B14 has none and keeps its rows."""
+    folder = tmp_path / "shipped" / "reduced"
+    shutil.copytree(FIGURES / "reduced", folder, copy_function=lambda source, link: Path(link).symlink_to(source))
+    path = folder / "claims" / "verdicts.csv"
+    wanted = output.read_numbers(path)
+    assert "not run" not in {*wanted.query("id == 'B12'")["verdict"]}
+    wanted.loc[wanted["id"] == "B14", "verdict"] = "not run"
+    before = wanted.copy()
+    before.loc[before["id"] == "B12", ["verdict", "claim_verdict", "effect"]] = "not run", "not run", float("nan")
+    path.unlink()
+    before.to_csv(path, index=False)
+    monkeypatch.setattr(redraw, "FIGURES", folder.parent)
+    redraw.build(plan.item("claims_verdicts"), plan, tmp_path / "results", tmp_path)
+    pd.testing.assert_frame_equal(output.read_numbers(tmp_path / "reduced" / "claims" / "verdicts.csv"), wanted)
+
+
+@pytest.mark.parametrize("scale", ["photographs", "reduced"])
+def test_a_shipped_scale_trains_exactly_the_shipped_runs(scale):
+    assert {*Plan(scale).default_runs} == {*pd.read_csv(FIGURES / scale / "runs.csv", usecols=["run"])["run"]}
+
+
 def test_all_that_photographs_builds_was_shipped() -> None:
     """So `all` draws the same items with `reuse=shipped` and without."""
     settings = {"scale": "photographs", "reuse": "shipped"}

@@ -112,7 +112,7 @@ def cost_by_kind(sources: Sources) -> str:
 
 @functools.cache
 def photographs() -> Sources:
-    """Return the shipped results of the scale `photographs`, which is incomplete. Cached, as planning takes time."""
+    """Return the shipped results of the scale `photographs`. Cached, as planning takes time."""
     return Sources(Plan("photographs"), Path(os.devnull), FIGURES)
 
 

@@ -33,7 +33,8 @@ from unlocked.store import migrations
 INCONCLUSIVE = "inconclusive"
 NOT_RUN = "not run"
 NO_DIFFERENCE = "no difference"  # the effect lies within the margin around the threshold
-PIPELINE_CHECK = "pipeline check"  # too few seeds for a verdict; only shows that the statistic can be computed
+FEW_SEEDS = "too few seeds"  # for a verdict, although the scale gives other claims enough
+PIPELINE_CHECK = "pipeline check"  # the whole scale has too few; only shows that the statistic can be computed
 LATER: dict[str, Any] = {  # columns that older tables lack, with the value of an empty cell
     "caveat": "",
     "printed_effect": math.nan,
@@ -74,7 +75,7 @@ KINDS = {  # prefix of a claim's sentence, by kind
     "others": "(another paper's) ",
     "check": "(check) ",
 }
-WORST_FIRST = (NOT_SUPPORTED, NOT_RUN, PIPELINE_CHECK, NO_DIFFERENCE, INCONCLUSIVE, SUPPORTED)
+WORST_FIRST = (NOT_SUPPORTED, NOT_RUN, PIPELINE_CHECK, FEW_SEEDS, NO_DIFFERENCE, INCONCLUSIVE, SUPPORTED)
 
 
 def bounds(part: Part) -> tuple[float, float]:
@@ -159,6 +160,8 @@ def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
         about: dict[str, Any] = {"part": name, "statistic": part.says, "unit": part.unit, "threshold": threshold(part)}
         about |= {"effect": effect.value, "low": effect.low, "high": effect.high, "n": effect.n, "p": holds}
         about |= {"verdict": none or verdict(effect, part, holds, refuted[name]), "limit": part.limit}
+        if about["verdict"] == PIPELINE_CHECK and len(claim.scale_seeds) >= FEWEST:
+            about["verdict"] = FEW_SEEDS
         corrected = alone[name] < LEVEL <= refuted[name] and effect.n >= FEWEST
         about |= {"reason": explain_result(effect, part, corrected), "caveat": part.caveat}
         finding = printed.judge_part(part, claim.cells, *bounds(part))
@@ -306,9 +309,19 @@ def statement(part: dict[str, Any]) -> str:
     return str(KINDS[part["kind"]] + part["claim"])
 
 
+def _is_as_claimed(part: Mapping[str, Any]) -> bool:
+    low, high = read_bounds(part["threshold"])
+    return bool(low < part["effect"] < high)
+
+
 def deciding_part(parts: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return the first part that has the same verdict as its claim; limits are ignored."""
+    """Return the first part that has the same verdict as its claim; limits are ignored.
+
+    With too few seeds all parts have the same verdict, so one that speaks against the claim comes first.
+    """
     must_hold = [part for part in parts if not part["limit"]]
+    if must_hold[0]["claim_verdict"] == FEW_SEEDS:
+        must_hold.sort(key=_is_as_claimed)
     return next((part for part in must_hold if part["verdict"] == part["claim_verdict"]), must_hold[0])
 
 

@@ -31,6 +31,7 @@ LOOKS = {  # colour and marker of each verdict; either is enough to tell them ap
     NOT_SUPPORTED: (style.RED, "X"),
     claims.NO_DIFFERENCE: (style.BLUE, "P"),
     claims.INCONCLUSIVE: (style.ORANGE, "D"),
+    claims.FEW_SEEDS: (style.SKY, "v"),
     claims.PIPELINE_CHECK: (style.SKY, "v"),
     claims.NOT_RUN: ("0.5", "s"),
 }

@@ -39,6 +39,7 @@ class Claim:
     runs: Mapping[str, Run]
     more_seeds: Sequence[int] = ()  # count only once all their runs are recorded
     cells: Sequence[TableCell] = ()  # all that its paper prints
+    scale_seeds: Sequence[int] = ()  # the claim's own runs can have more or fewer
 
 
 @dataclass(frozen=True)
@@ -275,7 +276,8 @@ class Plan:
         needs = [*claim.needs, *(Need(point) for point in points if point is not None)]
         added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
         runs = {name: self.runs[name] for name in added}
-        return Claim(key, claim, parts, runs, () if claim.seeds else head.more_seeds, published.read_cells(claim.paper))
+        more_seeds = () if claim.seeds else head.more_seeds
+        return Claim(key, claim, parts, runs, more_seeds, published.read_cells(claim.paper), head.seeds)
 
     def _part(self, name: str, entry: Mapping[str, Any]) -> Part:
         with inside(f"parts.{name}"):

@@ -51,13 +51,13 @@ TOPICS = {  # the papers' claims in a few words, the most important first
     "B12": "the span",
 }
 IN_PART = "no verdict yet, but holds where run"
-OUTCOMES = {  # what the README calls a verdict; all others are `OPEN`
+OUTCOMES = {  # what the README calls the verdict on a claim that was judged
     SUPPORTED: "reproduced",
     NOT_SUPPORTED: "not reproduced",
     claims.NO_DIFFERENCE: "not reproduced",
     claims.INCONCLUSIVE: "inconclusive",
 }
-OPEN = "still to run"
+OPEN = claims.NOT_RUN
 MOST_OPEN = 2  # claims without a verdict that the README names
 ROUTE = ("asynchronous baseline", "A²CiD²", "backpropagation", "local guess, weights", "noise, weights")
 
@@ -68,6 +68,8 @@ def _read_claims(sources: Sources) -> dict[str, list[Part]]:
 
 def _name_outcome(parts: list[Part]) -> str:
     """Return the README's words for the verdict on a claim."""
+    if parts[0]["claim_verdict"] == claims.FEW_SEEDS:
+        return claims.FEW_SEEDS
     judged = {part["verdict"] for part in parts if not part["limit"]} & {*OUTCOMES}
     return OUTCOMES.get(parts[0]["claim_verdict"], IN_PART if judged == {SUPPORTED} else OPEN)
 
@@ -83,7 +85,7 @@ def _name_claim(name: str, sources: Sources) -> str:
 def sum_up_claims(sources: Sources, paper: str) -> str:
     """Return a line on which of a paper's claims were reproduced, and which not."""
     judged = _read_claims(sources)
-    groups: dict[str, list[str]] = {outcome: [] for outcome in (*OUTCOMES.values(), IN_PART, OPEN)}
+    groups: dict[str, list[str]] = {outcome: [] for outcome in (*OUTCOMES.values(), IN_PART, claims.FEW_SEEDS, OPEN)}
     for name in dict.fromkeys([*TOPICS, *judged]):
         if name in judged and (judged[name][0]["paper"], judged[name][0]["kind"]) == (paper, "published"):
             groups[_name_outcome(judged[name])].append(_name_claim(name, sources))
@@ -119,7 +121,7 @@ def _tabulate_acid(sources: Sources, fewest: int) -> str:
     for workers, own in found.items():
         header += [f"{workers} workers, ours", "*published*"]
         for row, one in zip(rows, own.values(), strict=True):
-            row += ["too few seeds" if 0 < len(one.runs) < fewest else one.ours, one.published]
+            row += [claims.FEW_SEEDS if 0 < len(one.runs) < fewest else one.ours, one.published]
     setting = f"ResNet-18, ring of simulated workers. Ours: {_describe_ours(sources, shown)}{_count_seeds(shown)}"
     return f"{setting}. Published: {_describe_theirs('acid')}.\n\n{format_table(header, rows)}"
 
