@@ -132,7 +132,7 @@ def test_published_values_never_pass_for_ours(sources: Sources, tmp_path: Path) 
     text = Reader(page).text
     theirs, ours = text.split("Other claims")
     assert "By the papers' own numbers, 2 claims: 1 supported, 1 not supported." in theirs
-    assert "At the quick scale, 2 claims: 1 supported, 1 not run." in theirs
+    assert "At the quick scale, 2 claims: 1 supported, 1 inconclusive." in theirs
     assert "to equal loss: 0.588" in theirs
     assert "The paper's text and its table disagree" in theirs
     assert "At the quick scale, 1 claim: 1 not supported." in ours
