@@ -346,12 +346,10 @@ forward_gradient:
   thinning: # a rule without `seeds` leaves its experiments out
     # three seeds for backpropagation and the local guess of a cnn, in 8 blocks; one for all else
     - { when: { model.name: resnet18_16 }, seeds: 1 }
-    - { when: { data.name: [cifar100, fashion_mnist] }, seeds: 1 }
-    - { when: { data.name: imagenet32, guess: local }, seeds: 1 }
+    - { when: { data.name: fashion_mnist }, seeds: 1 }
     - { when: { target: [local, intermediate] }, seeds: 1 }
     - { when: { guess: [random, ntk, fixed_ntk] }, seeds: 1 }
     - { when: { auxiliary: [mlp, linear, predsim] }, seeds: 1 }
-    - { when: { item: table_6 }, seeds: 1 }
     - { when: { probes: cnn }, seeds: 1 }
     # Gaussian guesses, which the paper finds as good as Rademacher ones
     - when: { distribution: rademacher }

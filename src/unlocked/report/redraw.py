@@ -2,7 +2,8 @@
 
 Runs are read from `runs.zip`, which contains their histories. If runs are missing there, a figure is drawn from its CSV
 file, and a table keeps its cells. Style, titles and captions are then those of the current version, but all numbers are
-the shipped ones. A paper's own table or figure shows those of its experiments that were run.
+the shipped ones, except for a claim that lacked runs and now has the histories of all: it is judged again. A paper's
+own table or figure shows those of its experiments that were run.
 """
 
 from __future__ import annotations
