@@ -107,14 +107,14 @@ def margins(part: Part) -> tuple[float, float] | None:
     return edge - part.margin, edge + part.margin
 
 
-def verdict(effect: Effect, part: Part, holds: float, fails: float) -> str:
+def verdict(effect: Effect, part: Part, holds: float, fails: float, *, scale_seeds: int = 0) -> str:
     """Return the verdict on one part.
 
     `holds` and `fails` are the p-values of the tests that the effect lies inside and outside the claimed range; `fails`
-    includes Holm's correction, except for limits.
+    includes Holm's correction, except for limits. `scale_seeds` is the scale's usual number of seeds.
     """
     if effect.n < FEWEST:
-        return PIPELINE_CHECK
+        return PIPELINE_CHECK if scale_seeds < FEWEST else FEW_SEEDS
     if min(holds, fails) < LEVEL:
         return SUPPORTED if holds < fails else NOT_SUPPORTED
     return NO_DIFFERENCE if is_within_margin(effect, part) else INCONCLUSIVE
@@ -159,9 +159,8 @@ def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
         holds = effects[name][0].inside(*bounds(part))
         about: dict[str, Any] = {"part": name, "statistic": part.says, "unit": part.unit, "threshold": threshold(part)}
         about |= {"effect": effect.value, "low": effect.low, "high": effect.high, "n": effect.n, "p": holds}
-        about |= {"verdict": none or verdict(effect, part, holds, refuted[name]), "limit": part.limit}
-        if about["verdict"] == PIPELINE_CHECK and len(claim.scale_seeds) >= FEWEST:
-            about["verdict"] = FEW_SEEDS
+        judged = none or verdict(effect, part, holds, refuted[name], scale_seeds=len(claim.scale_seeds))
+        about |= {"verdict": judged, "limit": part.limit}
         corrected = alone[name] < LEVEL <= refuted[name] and effect.n >= FEWEST
         about |= {"reason": explain_result(effect, part, corrected), "caveat": part.caveat}
         finding = printed.judge_part(part, claim.cells, *bounds(part))
