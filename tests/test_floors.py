@@ -106,10 +106,11 @@ CALL = "from unlocked.cli import main\ntry: main({0})\nexcept SystemExit: pass"
         (USE.format("unlocked.forward_gradient"), METHODS),
         (CALL.format(["--help"]), HELP),
         (CALL.format(["train", "--help"]), HELP),
+        ("import unlocked.report.redraw, unlocked.report.runs_table", "scipy.stats scipy.optimize"),
     ],
 )
 def test_what_loads_nothing_heavy(code: str, heavy: str) -> None:
-    """The methods load no library that only the artifact needs, and `--help` loads no large library at all."""
+    """The methods load no library of the artifact, `--help` no large one, and reports no statistics until needed."""
     code = f"import sys\n{code}\nloaded = {set(heavy.split())} & set(sys.modules)\nassert not loaded, loaded"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

@@ -13,8 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
-import scipy.optimize
-import scipy.stats
+import scipy
 
 CONFIDENCE = 0.95
 LEVEL = (1 - CONFIDENCE) / 2  # significance level of each one-sided test

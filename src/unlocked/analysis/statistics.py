@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 import networkx as nx
 import numpy as np
 import pandas as pd
-import scipy.stats
+import scipy
 
 from unlocked._utils.units import plural
 from unlocked.analysis.inference import CONFIDENCE, Effect, Undefined, summarise

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pandas as pd
-import scipy.stats
+import scipy
 
 from unlocked._utils.atomic import atomically
 from unlocked._utils.units import plural
