@@ -124,7 +124,7 @@ def test_the_readme_has_no_mean_of_fewer_than_three_seeds(sources):
     third = [run.id for one in found for run in one.runs if run.seed == 2]
     fewer = replace(sources)
     vars(fewer)["shipped_table"] = sources.shipped_table.drop(third)
-    means = {"acid": r"\|\d+\.\d\|", "forward_gradient": r"\|\d+\.\d ±"}  # the scale model of gossip has one seed
+    means = {"acid": r"\|\d+\.\d\|", "forward_gradient": r"\|\d+\.\d ±"}  # most cells of gossip have one seed
     for paper in PAPERS:
         assert re.search(means[paper], docs_blocks.write_accuracies({"photographs": fewer}, paper))
         assert not re.search(r"\|\d+\.\d", docs_blocks.write_headline({"photographs": fewer}, paper))
