@@ -72,9 +72,8 @@ def test_the_overview_tells_gossip_on_different_graphs_apart(sources):
 
 
 MEANS = [  # row of the README; the shipped table with the same runs, and its row and column
-    ("all-reduce", "acid_batch_norm", "AR-SGD", "n = 16, average"),
-    ("asynchronous baseline", "acid_batch_norm", "async. baseline", "n = 16, average"),
-    ("A²CiD²", "acid_batch_norm", "A²CiD²", "n = 16, average"),
+    ("asynchronous baseline", "acid_table_4", "async. baseline, ring", "n = 64, ours"),
+    ("A²CiD²", "acid_table_4", "A²CiD², ring", "n = 64, ours"),
     ("backpropagation", "forward_gradient_table_3", "backpropagation", "CIFAR-10, weights, ours"),
     ("local guess, weights", "forward_gradient_table_3", "local guess, cnn", "CIFAR-10, weights, ours"),
 ]
@@ -88,9 +87,9 @@ def test_one_mean_everywhere(sources, page, label, name, row, column):
     mean = cells[table.columns.index(column)]
     assert re.fullmatch(r"\d+\.\d ± \d\.\d", mean)
     assert f"\n|{label}|{mean}|" in README
-    before = 2 if item.paper == "acid" else 0  # short trainings are in the table of learning rates, at the third rate
+    before = 2 if item.paper == "acid" else 0  # the manual also has the columns of 16 workers
     assert re.search(rf"\n\|{label}\|([^|]*\|){{{before}}}{mean}\|", read_page("results.md"))
-    assert not item.config.label or re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
+    assert re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
     assert re.search(
         rf'<th scope="row">{row}</th>.*>{mean}<', page.partition(f'id="{name}"')[2].partition("</table>")[0]
     )
@@ -120,10 +119,9 @@ def test_the_readme_calls_reproduced_what_is_supported(verdicts):
 
 
 def test_the_readme_has_no_mean_of_fewer_than_three_seeds(sources):
-    found = [*headline.compare_short(sources).values(), *(one for _, one in headline.compare_forward(sources))]
-    third = [run.id for one in found for run in one.runs if run.seed == 2]
+    third = [name for name, run in sources.plan.runs.items() if run.seed == 2]
     fewer = replace(sources)
-    vars(fewer)["shipped_table"] = sources.shipped_table.drop(third)
+    vars(fewer)["shipped_table"] = sources.shipped_table.drop(third, errors="ignore")
     means = {"acid": r"\|\d+\.\d\|", "forward_gradient": r"\|\d+\.\d ±"}  # most cells of gossip have one seed
     for paper in PAPERS:
         assert re.search(means[paper], docs_blocks.write_accuracies({"photographs": fewer}, paper))
@@ -134,8 +132,7 @@ def test_a_changed_result_is_found(sources, tmp_path):
     """Each file that shows a changed accuracy is out of date, and no other."""
     shutil.copytree(FIGURES / "photographs", tmp_path / "photographs", copy_function=lambda a, b: Path(b).symlink_to(a))
     runs = pd.read_csv(sources.table_of_runs, index_col="run", dtype=str)
-    for found in (headline.compare_short(sources), headline.compare_acid(sources, 16)):
-        runs.loc[found["all-reduce"].runs[0].id, "test_accuracy"] = "0.5"
+    runs.loc[headline.compare_acid(sources, 64)["A²CiD²"].runs[0].id, "test_accuracy"] = "0.5"
     (tmp_path / "photographs" / "runs.csv").unlink()
     runs.to_csv(tmp_path / "photographs" / "runs.csv")
     stale = docs.list_stale(replace(sources, figures=tmp_path))
