@@ -74,7 +74,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--index": {"type": Path, "help": "write a list of the runs to this file when all are trained"},
     "--against": {"type": Path, "metavar": "FILE", "help": "compare the results with those in this table of runs"},
     "--restore": {**ZIP, "help": "create the records of the shipped runs, or of those in another runs.zip"},
-    "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, estimated from the recorded seeds"},
+    "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, from recorded or shipped runs"},
     "--gallery": {**FLAG, "help": "write all tables and figures on a Markdown page, instead of the HTML report"},
     "--wandb": {**FLAG, "help": "write the W&B reports, offline, instead of the HTML report"},
     "--upload": {**FLAG, "help": "with --wandb: upload the offline runs and save the reports"},
@@ -247,15 +247,16 @@ def runs(arguments: argparse.Namespace) -> None:
 
 
 def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
-    """Print how many seeds each claim needs, estimated from all recorded seeds, including the learning-rate sweep's."""
+    """Print how many seeds each claim needs, from all recorded or shipped seeds, also the learning-rate sweep's."""
     from unlocked.analysis import power
+    from unlocked.store.record import to_frames
 
     head = plan.scale.head
     if head.pilot_seeds:
         seeds = [*head.pilot_seeds, *head.seeds_of_claims]
         arguments.set = [*arguments.set, f"claim_seeds={seeds}"]
     sources = read_sources(arguments, ["claims_verdicts"])
-    print(power.as_markdown(power.table(sources.plan.claims, sources.frames, head)))
+    print(power.as_markdown(power.table(sources.plan.claims, to_frames(sources.finished), head)))
 
 
 def claims(arguments: argparse.Namespace) -> None:
