@@ -330,10 +330,6 @@ forward_gradient:
         - grid: { <<: *noise, guess: local, auxiliary: cnn }
         - grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn, seed: "${seeds}" }
     B5: { <<: *one_rate, seeds: [0] }
-    B6:
-      needs:
-        - grid: { <<: *noise, guess: local, auxiliary: cnn }
-        - grid: { target: global, guess: frozen }
     B7: *one_rate
     B9: { seeds: [0], note: Random guesses have the paper's learning rates in both nets. }
     B10: *not_run
@@ -345,10 +341,10 @@ forward_gradient:
     cifar100: { data.name: cifar100 }
     fashion_mnist: { data.name: fashion_mnist }
   thinning: # a rule without `seeds` leaves its experiments out
-    # three seeds for backpropagation and the local guess of a cnn, in 8 blocks; one for all else
+    # three seeds for backpropagation, and for local guesses and local learning with a cnn, in 8 blocks; one for all else
     - { when: { model.name: resnet18_16 }, seeds: 1 }
     - { when: { data.name: fashion_mnist }, seeds: 1 }
-    - { when: { target: [local, intermediate] }, seeds: 1 }
+    - { when: { target: intermediate }, seeds: 1 }
     - { when: { guess: [random, ntk, fixed_ntk] }, seeds: 1 }
     - { when: { auxiliary: [mlp, linear, predsim] }, seeds: 1 }
     - { when: { probes: cnn }, seeds: 1 }
@@ -384,13 +380,12 @@ forward_gradient:
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
     auxiliary_width:
       regimes: [one_rate]
-      note: "Thinned: local learning with 32 hidden channels has one seed."
       needs:
         - grid: { target: global, guess: global }
         - { grid: &learned { target: local, guess: local, auxiliary: cnn }, regimes: [narrow] }
         - { grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }, regimes: [narrow] }
         - grid: *local
-        - grid: { <<: *learned, seed: 0 }
+        - grid: *learned
     accuracy_8_blocks:
       <<: &narrow { regimes: [narrow] }
       note: >

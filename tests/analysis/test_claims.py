@@ -787,7 +787,7 @@ def test_claims_can_be_judged_before_anything_is_trained(quick: Plan, tmp_path: 
 
 
 # parts for which a scale plans no runs
-LEFT_OUT = {"photographs": r"(A8|A9|B10|B11|B12|B14)\..*|(A2|A10)\..*_conv.*|B3\..*_ntk|B6\..*_learning"}
+LEFT_OUT = {"photographs": r"(A8|A9|B10|B11|B12|B14)\..*|(A2|A10)\..*_conv.*|B3\..*_ntk"}
 
 
 @pytest.mark.parametrize("scale", sorted(set(config.scale_names()) - {"quick"}))
