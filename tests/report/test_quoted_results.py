@@ -71,7 +71,10 @@ def test_the_overview_tells_gossip_on_different_graphs_apart(sources):
     assert not points.duplicated(["color", "marker"]).any()
 
 
-MEANS = [  # row of the README; the shipped table with the same runs, and its row and column
+MEANS = [  # row of the manual; the shipped table with the same runs, and its row and column
+    ("all-reduce", "acid_batch_norm", "AR-SGD", "n = 16, average"),
+    ("asynchronous baseline", "acid_batch_norm", "async. baseline", "n = 16, average"),
+    ("A²CiD²", "acid_batch_norm", "A²CiD²", "n = 16, average"),
     ("asynchronous baseline", "acid_table_4", "async. baseline, ring", "n = 64, ours"),
     ("A²CiD²", "acid_table_4", "A²CiD², ring", "n = 64, ours"),
     ("backpropagation", "forward_gradient_table_3", "backpropagation", "CIFAR-10, weights, ours"),
@@ -86,10 +89,11 @@ def test_one_mean_everywhere(sources, page, label, name, row, column):
     (cells,) = (cells for cells in table.rows if cells[0] == row)
     mean = cells[table.columns.index(column)]
     assert re.fullmatch(r"\d+\.\d ± \d\.\d", mean)
-    assert f"\n|{label}|{mean}|" in README
-    before = 2 if item.paper == "acid" else 0  # the manual also has the columns of 16 workers
+    if item.config.label:  # README and gallery quote the papers' own tables
+        assert f"\n|{label}|{mean}|" in README
+        assert re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
+    before = 2 if item.paper == "acid" else 0  # the columns of 16 workers, or of two smaller learning rates
     assert re.search(rf"\n\|{label}\|([^|]*\|){{{before}}}{mean}\|", read_page("results.md"))
-    assert re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
     assert re.search(
         rf'<th scope="row">{row}</th>.*>{mean}<', page.partition(f'id="{name}"')[2].partition("</table>")[0]
     )
@@ -119,9 +123,11 @@ def test_the_readme_calls_reproduced_what_is_supported(verdicts):
 
 
 def test_the_readme_has_no_mean_of_fewer_than_three_seeds(sources):
-    third = [name for name, run in sources.plan.runs.items() if run.seed == 2]
+    found = [*headline.compare_short(sources).values(), *(one for _, one in headline.compare_forward(sources))]
+    found += headline.compare_acid(sources, 64).values()
+    third = [run.id for one in found for run in one.runs if run.seed == 2]
     fewer = replace(sources)
-    vars(fewer)["shipped_table"] = sources.shipped_table.drop(third, errors="ignore")
+    vars(fewer)["shipped_table"] = sources.shipped_table.drop(third)
     means = {"acid": r"\|\d+\.\d\|", "forward_gradient": r"\|\d+\.\d ±"}  # most cells of gossip have one seed
     for paper in PAPERS:
         assert re.search(means[paper], docs_blocks.write_accuracies({"photographs": fewer}, paper))
