@@ -64,11 +64,11 @@ acid:
         - grid: { <<: *cluster, method: baseline, graph: ring, pairing: availability, rate: [1.0, 2.0] }
         - grid: { <<: *cluster, method: acid, graph: ring, pairing: availability, rate: 1.0 }
     larger_setting_statistics: *large
-    figure_1: &one_size
+    figure_1:
       <<: *scale_model
       note: "Thinned: one seed, and only 64 workers."
       needs:
-        - grid: { <<: *rings, workers: 64, rate: [1.0, 2.0] }
+        - grid: &two_rates { <<: *rings, workers: 64, rate: [1.0, 2.0] }
         - grid: { <<: *accelerated_rings, workers: 64 }
     figure_3:
       <<: *scale_model
@@ -79,9 +79,12 @@ acid:
         - grid: { method: allreduce, workers: 64 }
     figure_4:
       <<: *scale_model
-      note: "Thinned: one seed, and only the rings of table 4."
-      needs: [{ grid: *rings }, { grid: *accelerated_rings }]
-    figure_5: *one_size
+      note: "Thinned: only the rings of table 4, with one seed for 16 workers."
+      needs: [{ grid: *rings }, { grid: *accelerated_rings }, { grid: *large_ring }]
+    figure_5:
+      <<: *scale_model
+      note: "Thinned: one seed, and only 16 and 64 workers."
+      needs: [{ grid: *two_rates }, { grid: *accelerated_rings }]
     table_5:
       <<: *large
       note: "Thinned: one seed, 16 workers, only the ring, and A²CiD² only at one communication per gradient."
