@@ -65,8 +65,8 @@ acid:
         - grid: { <<: *cluster, method: acid, graph: ring, pairing: availability, rate: 1.0 }
     larger_setting_statistics: *large
     figure_1:
-      <<: *scale_model
-      note: "Thinned: one seed, and only 64 workers."
+      regimes: [scale_model]
+      note: "Thinned: only 64 workers."
       needs:
         - grid: &two_rates { <<: *rings, workers: 64, rate: [1.0, 2.0] }
         - grid: { <<: *accelerated_rings, workers: 64 }
@@ -82,9 +82,9 @@ acid:
       note: "Thinned: only the rings of table 4, with one seed for 16 workers."
       needs: [{ grid: *rings }, { grid: *accelerated_rings }, { grid: *large_ring }]
     figure_5:
-      <<: *scale_model
-      note: "Thinned: one seed, and only 16 and 64 workers."
-      needs: [{ grid: *two_rates }, { grid: *accelerated_rings }]
+      regimes: [scale_model]
+      note: "Thinned: only 16 workers, with one seed, and 64."
+      needs: [{ grid: *two_rates }, { grid: *large_ring }, { grid: { <<: *accelerated_rings, seed: 0 } }]
     table_5:
       <<: *large
       note: "Thinned: one seed, 16 workers, only the ring, and A²CiD² only at one communication per gradient."
@@ -271,8 +271,8 @@ acid:
         - { grid: { method: baseline, graph: ring, workers: 16, rate: 2.0 }, regimes: *two_nets }
         - { grid: &single { method: acid, graph: ring, workers: 16, rate: 1.0 }, regimes: *two_nets }
         - { grid: { <<: *single, dynamics: released }, regimes: [mlp] }
-        - { grid: { <<: *rings, workers: 64, rate: 2.0, seed: 0 }, regimes: [scale_model] }
-        - { grid: { <<: *rings, workers: 64, method: acid, seed: 0 }, regimes: [scale_model] }
+        - { grid: { <<: *rings, workers: 64, rate: 2.0 }, regimes: [scale_model] }
+        - { grid: { <<: *rings, workers: 64, method: acid }, regimes: [scale_model] }
     A8: &not_run { needs: [] }
     A9: *not_run
     A10: { needs: [{ grid: { <<: *single, method: [baseline, acid] }, regimes: [perceptron, batch_norm] }] }

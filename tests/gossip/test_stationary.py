@@ -190,3 +190,13 @@ def test_averaging_alone_decays_as_the_papers_constants_say(name: str, workers: 
     assert stationary.averaging_decay(spectrum, Constants.baseline()) == pytest.approx(1 / chi1)
     accelerated = stationary.averaging_decay(spectrum, Constants.accelerated(chi1, chi2))
     assert accelerated == pytest.approx((chi1 * chi2) ** -0.5, rel=1e-6)
+
+
+@pytest.mark.parametrize(("step", "ratio"), [(1e-4, 0.5), (1e-2, 1.4)])
+def test_momentum_beats_twice_the_communication_only_along_flat_directions(step, ratio):
+    """docs/results.md quotes these ratios. `step` is the learning rate times the curvature."""
+    once, twice = (Spectrum.of(topology.build("ring", 64), rate) for rate in (1.0, 2.0))
+    problem = Problem(1.0, lr=step, momentum=0.9)
+    accelerated = stationary.consensus_distance(once, Constants.accelerated(*once.chi), problem)
+    doubled = stationary.consensus_distance(twice, Constants.baseline(), problem)
+    assert accelerated / doubled == pytest.approx(ratio, abs=0.05)
