@@ -360,7 +360,6 @@ forward_gradient:
     - when: { auxiliary: mlp, guess: ntk }
     - when: { item: [table_5, table_12], guess: [ntk, random] }
     - when: { item: table_12, target: global }
-    - when: { item: [table_5, table_11], space: activity }
     - when: { probes: cnn, space: activity }
     # 16 blocks
     - when: { <<: &sixteen { model.name: resnet18_16 }, auxiliary: mlp }
