@@ -37,13 +37,16 @@ acid:
         - grid: { method: acid, graph: ring, workers: 16 }
     table_4:
       <<: &scale_model { regimes: [scale_model], seeds: 1 }
-      note: "Thinned: three seeds on the ring of 64 and one elsewhere, only 16 and 64 workers, and no exponential graph."
+      note: >
+        Thinned: only 16 and 64 workers, and no exponential graph. Three seeds for all-reduce and the ring with 64
+        workers, one elsewhere.
       needs:
         - grid: { method: allreduce, workers: [16, 64] }
         - grid: &complete { method: baseline, graph: complete, pairing: availability, workers: [16, 64] }
         - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
         - grid: &accelerated_rings { <<: *rings, method: acid }
         - grid: &large_ring { <<: *rings, method: [baseline, acid], workers: 64, seed: "${seeds}" }
+        - grid: { method: allreduce, workers: 64, seed: "${seeds}" }
     larger_setting: &large
       seeds: 1
       note: >

@@ -75,6 +75,7 @@ MEANS = [  # row of the manual; the shipped table with the same runs, and its ro
     ("all-reduce", "acid_batch_norm", "AR-SGD", "n = 16, average"),
     ("asynchronous baseline", "acid_batch_norm", "async. baseline", "n = 16, average"),
     ("A²CiD²", "acid_batch_norm", "A²CiD²", "n = 16, average"),
+    ("all-reduce", "acid_table_4", "AR-SGD", "n = 64, ours"),
     ("asynchronous baseline", "acid_table_4", "async. baseline, ring", "n = 64, ours"),
     ("A²CiD²", "acid_table_4", "A²CiD², ring", "n = 64, ours"),
     ("backpropagation", "forward_gradient_table_3", "backpropagation", "CIFAR-10, weights, ours"),
