@@ -369,8 +369,8 @@ forward_gradient:
     - when: { <<: *sixteen, item: [table_5, table_6, table_7, table_9, table_11, table_12] }
     - when: { <<: *sixteen, item: [table_4, figure_7], target: local, auxiliary: cnn }
     - when: { <<: *sixteen, item: table_4, guess: random }
-    - when: { <<: *sixteen, guess: ntk }
-    - when: { <<: *sixteen, auxiliary: linear, space: activity }
+    - when: { <<: *sixteen, guess: ntk, auxiliary: cnn }
+    - when: { <<: *sixteen, guess: ntk, space: weight }
     - when: { <<: *sixteen, probes: cnn }
     # other data
     - when: { data.name: cifar100 }
