@@ -157,6 +157,18 @@ def test_a_run_stands_beside_the_value_of_its_cell(name):
     assert table.narrow() == table
 
 
+def test_a_method_with_several_learning_rates_refers_to_those_of_its_cells():
+    plan = plan_of("paper")
+    several, single = (
+        draw_item(plan.item(name), context_with(plan, name, lambda run: 0.5))
+        for name in ("forward_gradient_table_2", "forward_gradient_table_4")
+    )
+    assert "CSV file" in " ".join(several.notes)
+    assert "CSV file" not in " ".join(single.notes)
+    local = several.numbers.query("guess == 'local' and space == 'activity' and our_data == 'cifar10'")
+    assert local.set_index("auxiliary").loc[["linear", "cnn"], "our_learning_rate"].tolist() == [0.005, 0.05]
+
+
 def test_published_values_do_not_pass_for_ours():
     plan = plan_of("quick")
     name = "forward_gradient_table_3"

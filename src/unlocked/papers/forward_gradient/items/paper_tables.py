@@ -109,7 +109,11 @@ def _describe_runs(context: Context) -> list[str]:
     if narrowest < 1:
         share = format_fraction(narrowest)
         notes.append(f"Our auxiliary nets have {share} of the paper's width, which weakens local guesses and targets.")
-    return [*notes, context.learning_rates(by_method(frames), "method")]
+    methods = by_method(frames)
+    rates = context.learning_rates(methods, "method")
+    if methods.runs.groupby("method")["optim.lr"].nunique().max() > 1:
+        rates += " The table's CSV file has the rate of each cell."
+    return [*notes, rates]
 
 
 def global_target(context: Context) -> Table:
