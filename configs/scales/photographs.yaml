@@ -349,7 +349,8 @@ forward_gradient:
   thinning: # a rule without `seeds` leaves its experiments out
     # three seeds for backpropagation, and for local guesses and local learning with a cnn, in 8 blocks; one for all else
     - { when: { model.name: resnet18_16 }, seeds: 1 }
-    - { when: { data.name: fashion_mnist }, seeds: 1 }
+    - { when: { data.name: &other_data [cifar100, fashion_mnist] }, seeds: 1 }
+    - { when: { data.name: imagenet32, guess: local }, seeds: 1 }
     - { when: { target: intermediate }, seeds: 1 }
     - { when: { guess: [random, ntk, fixed_ntk] }, seeds: 1 }
     - { when: { auxiliary: [mlp, linear, predsim] }, seeds: 1 }
@@ -367,19 +368,20 @@ forward_gradient:
     # 16 blocks
     - when: { <<: &sixteen { model.name: resnet18_16 }, auxiliary: mlp }
     - when: { <<: *sixteen, item: [table_5, table_6, table_7, table_9, table_11, table_12] }
-    - when: { <<: *sixteen, item: [table_4, figure_7], target: local, auxiliary: cnn }
+    - when: { <<: *sixteen, item: figure_7, guess: random, auxiliary: cnn }
     - when: { <<: *sixteen, item: table_4, guess: random }
     - when: { <<: *sixteen, guess: ntk, auxiliary: cnn }
-    - when: { <<: *sixteen, guess: ntk, space: weight }
     - when: { <<: *sixteen, probes: cnn }
     # other data
-    - when: { data.name: cifar100 }
-    - when: { data.name: imagenet32, guess: [local, ntk, random] }
+    - when: { data.name: imagenet32, guess: [ntk, random] }
+    - when: { data.name: imagenet32, auxiliary: [mlp, linear] }
+    - when: { data.name: imagenet32, space: activity }
     - when: { data.name: imagenet32, <<: *sixteen }
-    - when: { data.name: fashion_mnist, target: local, guess: random }
-    # on other data and at another width, a cnn and guesses in the weights
+    - when: { data.name: *other_data, target: local, guess: random }
+    # on other data and at another width, a cnn and guesses in the weights; on CIFAR-100 also noise in the activities
     - when: { item: &elsewhere [table_7, table_8, table_9, table_10], auxiliary: [mlp, linear] }
-    - when: { item: *elsewhere, space: activity }
+    - when: { item: *elsewhere, space: activity, data.name: [cifar10, fashion_mnist] }
+    - when: { item: *elsewhere, space: activity, guess: local }
     - when: { item: *elsewhere, guess: ntk }
     - when: { model.width: [2, 4] }
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
