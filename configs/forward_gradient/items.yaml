@@ -255,7 +255,7 @@ agreement:
   title: agreement with the published accuracies
   caption: >
     Our test accuracy against the published one, with a point for each cell of the paper's tables that this scale runs,
-    and a panel for each of the paper's data sets; the tables say which of ours stand for them. Bars are standard
+    and a panel for each of the paper's data sets; its vertical axis names ours if it differs. Bars are standard
     deviations, crosses cells that diverged, and ρ is Spearman's rank correlation. Last panel: of two cells of one table
     and data set that the paper prints further apart than the sum of their deviations (where it prints none: the median
     one), the share that our means put in the same order. Dashed: chance.

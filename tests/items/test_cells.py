@@ -8,7 +8,7 @@ import pytest
 
 from unlocked.errors import SettingError
 from unlocked.items import latex
-from unlocked.items.agreement import correlate_ranks, measure_agreement
+from unlocked.items.agreement import correlate_ranks, draw_agreement, measure_agreement
 from unlocked.items.cell import TableCell, matches
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
@@ -203,6 +203,16 @@ def test_the_paper_agrees_with_itself():
         assert correlate_ranks(cells) == pytest.approx(sign, abs=1e-4)
         assert cells["reproduced"].sum() == share * cells["orderings"].sum()
         assert cells["orderings"].sum() > 1000
+
+
+def test_agreement_names_the_data_that_stand_in_for_the_papers():
+    first = TableCell("table_1", {"data.name": "cifar10"}, "accuracy", "90", "1", runs=("a",))
+    cells = (first, replace(first, settings={"data.name": "imagenet"}, runs=("unfinished", "b")))
+    runs = pd.DataFrame({"test_accuracy": 0.5, "diverged": False, "data.name": "cifar10"}, index=["a", "b"])
+    found = measure_agreement(Context("", "", "", "", Frames(runs, pd.DataFrame()), cells=cells))
+    for numbers, named in ((found, "on CIFAR-10"), (found.drop(columns="ours_data"), "")):
+        axes = draw_agreement(numbers, lambda _: ("method", "black")).axes
+        assert [ax.get_ylabel().partition("\n")[2] for ax in axes[:2]] == ["", named]
 
 
 def test_which_orderings_count():

@@ -27,12 +27,12 @@ POINT: dict[str, Any] = {"linestyle": "", "marker": "o", "markersize": 3.2, "mar
 
 
 def measure_agreement(context: Context) -> pd.DataFrame:
-    """Return the item's cells of accuracies, as `compare_cells` does, with two more columns.
+    """Return the item's cells of accuracies, as `compare_cells` does, with three more columns.
 
     `orderings` is the number of cells that the paper shows to be clearly worse than this one, and `reproduced` the
     number of those that are worse in our runs, too. Two cells are compared if they are of one table and data set, and
     have different runs of ours. They are clearly ordered if they are further apart than the sum of their deviations;
-    where the paper prints none, the median of those that it prints is taken.
+    where the paper prints none, the median of those that it prints is taken. `ours_data` is our runs' data set.
     """
     cells = compare_cells(context).assign(run_ids=[cell.runs for cell in context.cells])
     cells = cells[cells["metric"] == "accuracy"].reset_index(drop=True)
@@ -47,7 +47,9 @@ def measure_agreement(context: Context) -> pd.DataFrame:
             if gap > 0 and better.run_ids != worse.run_ids:
                 orderings[better.Index] += 1
                 reproduced[better.Index] += better.score > worse.score
-    return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced)
+    data_sets = context.frames.column("data.name")
+    ours_data = [next(iter(data_sets.filter(runs)), None) for runs in cells["run_ids"]]
+    return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced, ours_data=ours_data)
 
 
 def correlate_ranks(cells: pd.DataFrame) -> float:
@@ -108,13 +110,15 @@ def _name_correlation(cells: pd.DataFrame, before: str) -> str:
 
 
 def _draw_cells(ax: Axes, known: pd.DataFrame, look: Callable[[Row], tuple[str, str]]) -> None:
-    """Draw a point for each cell, with the deviations as bars."""
+    """Draw a point for each cell, with the deviations as bars. Our axis names data other than the paper's."""
     for cell in known.to_dict("records"):
         bars = {"xerr": cell["published_deviation"], "yerr": cell["ours_deviation"]}
         options = POINT | {axis: size for axis, size in bars.items() if pd.notna(size)}
         options |= {} if cell["runs"] else {"marker": "x", "markeredgewidth": 1}
         ax.errorbar(cell["published"], cell["score"], color=look(cell)[1], alpha=0.8, elinewidth=0.5, **options)
-    ax.set(xlabel="published test accuracy (%)", ylabel="our test accuracy (%)")
+    stand_ins = sorted({*known.get("ours_data", pd.Series()).dropna()} - {*known["data.name"]})
+    where = "".join(f"\non {DATASETS[name].title}" for name in stand_ins)
+    ax.set(xlabel="published test accuracy (%)", ylabel=f"our test accuracy (%){where}")
 
 
 def _draw_orderings(ax: Axes, cells: pd.DataFrame) -> None:
