@@ -359,7 +359,7 @@ forward_gradient:
     - when: { distribution: rademacher }
     # beyond the main methods, linear auxiliary nets, which take half the time
     - when: { auxiliary: [cnn, mlp], item: [table_5, table_6, table_11] }
-    - when: { auxiliary: [cnn, mlp], item: [table_4, figure_2], guess: random }
+    - when: { auxiliary: [cnn, mlp], item: [table_4, figure_2, figure_7], guess: random }
     - when: { auxiliary: mlp, target: local }
     - when: { auxiliary: mlp, guess: ntk }
     - when: { item: [table_5, table_12], guess: [ntk, random] }
@@ -368,7 +368,6 @@ forward_gradient:
     # 16 blocks
     - when: { <<: &sixteen { model.name: resnet18_16 }, auxiliary: mlp }
     - when: { <<: *sixteen, item: [table_5, table_6, table_7, table_9, table_11, table_12] }
-    - when: { <<: *sixteen, item: figure_7, guess: random, auxiliary: cnn }
     - when: { <<: *sixteen, item: table_4, guess: random }
     - when: { <<: *sixteen, guess: ntk, auxiliary: cnn }
     - when: { <<: *sixteen, probes: cnn }
