@@ -210,7 +210,7 @@ def test_agreement_names_the_data_that_stand_in_for_the_papers():
     cells = (first, replace(first, settings={"data.name": "imagenet"}, runs=("unfinished", "b")))
     runs = pd.DataFrame({"test_accuracy": 0.5, "diverged": False, "data.name": "cifar10"}, index=["a", "b"])
     found = measure_agreement(Context("", "", "", "", Frames(runs, pd.DataFrame()), cells=cells))
-    for numbers, named in ((found, "on CIFAR-10"), (found.drop(columns="ours_data"), "")):
+    for numbers, named in ((found, "on CIFAR-10"), (found.drop(columns="our_data"), "")):
         axes = draw_agreement(numbers, lambda _: ("method", "black")).axes
         assert [ax.get_ylabel().partition("\n")[2] for ax in axes[:2]] == ["", named]
 

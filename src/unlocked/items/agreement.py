@@ -16,7 +16,7 @@ from matplotlib.lines import Line2D
 
 from unlocked._utils.units import plural
 from unlocked.items import style
-from unlocked.items.comparison import compare_cells
+from unlocked.items.comparison import compare_cells, look_up_setting
 from unlocked.items.context import Context
 from unlocked.items.output import Canvas
 from unlocked.items.table import Row
@@ -32,10 +32,12 @@ def measure_agreement(context: Context) -> pd.DataFrame:
     `orderings` is the number of cells that the paper shows to be clearly worse than this one, and `reproduced` the
     number of those that are worse in our runs, too. Two cells are compared if they are of one table and data set, and
     have different runs of ours. They are clearly ordered if they are further apart than the sum of their deviations;
-    where the paper prints none, the median of those that it prints is taken. `ours_data` is our runs' data set.
+    where the paper prints none, the median of those that it prints is taken. `our_data` is our runs' data set.
     """
     cells = compare_cells(context).assign(run_ids=[cell.runs for cell in context.cells])
-    cells = cells[cells["metric"] == "accuracy"].reset_index(drop=True)
+    is_accuracy = cells["metric"] == "accuracy"
+    cells = cells[is_accuracy].reset_index(drop=True)
+    our_data = look_up_setting(context, "data.name")[is_accuracy].tolist()
     deviations = pd.to_numeric(cells["published_deviation"], errors="coerce")
     cells = cells.assign(published=cells["published"].astype(float), published_deviation=deviations)
     known = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))
@@ -47,9 +49,7 @@ def measure_agreement(context: Context) -> pd.DataFrame:
             if gap > 0 and better.run_ids != worse.run_ids:
                 orderings[better.Index] += 1
                 reproduced[better.Index] += better.score > worse.score
-    data_sets = context.frames.column("data.name")
-    ours_data = [next(iter(data_sets.filter(runs)), None) for runs in cells["run_ids"]]
-    return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced, ours_data=ours_data)
+    return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced, our_data=our_data)
 
 
 def correlate_ranks(cells: pd.DataFrame) -> float:
@@ -116,7 +116,7 @@ def _draw_cells(ax: Axes, known: pd.DataFrame, look: Callable[[Row], tuple[str, 
         options = POINT | {axis: size for axis, size in bars.items() if pd.notna(size)}
         options |= {} if cell["runs"] else {"marker": "x", "markeredgewidth": 1}
         ax.errorbar(cell["published"], cell["score"], color=look(cell)[1], alpha=0.8, elinewidth=0.5, **options)
-    stand_ins = sorted({*known.get("ours_data", pd.Series()).dropna()} - {*known["data.name"]})
+    stand_ins = sorted({*known.get("our_data", pd.Series()).dropna()} - {*known["data.name"]})
     where = "".join(f"\non {DATASETS[name].title}" for name in stand_ins)
     ax.set(xlabel="published test accuracy (%)", ylabel=f"our test accuracy (%){where}")
 

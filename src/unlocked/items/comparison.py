@@ -52,6 +52,13 @@ def compare_cells(context: Context, measures: Mapping[str, pd.Series] | None = N
     return pd.DataFrame(rows)
 
 
+def look_up_setting(context: Context, name: str) -> pd.Series:
+    """Return a setting of our runs for each row of `compare_cells`; it is missing for cells without a finished run."""
+    values = context.frames.column(name)
+    firsts = [next((run for run in cell.runs if run in values.index), None) for cell in context.cells]
+    return values.reindex(firsts).reset_index(drop=True)
+
+
 def format_ours(cell: Row, spec: str = ".1f") -> str:
     """Return our value in a row of `compare_cells` as text: mean and deviation, or `not run`."""
     return mean_deviation("ours", spec, 1.0)(cell) if cell["runs"] or cell["diverged"] else NOT_RUN

@@ -9,7 +9,7 @@ import pandas as pd
 
 from unlocked._utils.units import format_fraction
 from unlocked.forward_gradient.method import Method
-from unlocked.items.comparison import compare_cells, tabulate_cells
+from unlocked.items.comparison import compare_cells, look_up_setting, tabulate_cells
 from unlocked.items.context import Context
 from unlocked.items.table import Row, Table
 from unlocked.papers.forward_gradient.items.tables import SPACES, by_method
@@ -89,10 +89,9 @@ def _tabulate(context: Context, rows: Sequence[Label], columns: Sequence[Label],
 def _compare(context: Context) -> pd.DataFrame:
     """Return the result of `compare_cells` with the data set and the learning rate of our runs."""
     numbers = compare_cells(context)
-    firsts = [cell.runs[0] if cell.runs else None for cell in context.cells]
-    ours = context.frames.runs.reindex(index=firsts, columns=["data.name", "optim.lr"]).reset_index(drop=True)
-    data = ours["data.name"].groupby(numbers["data.name"]).transform("first")  # also for cells that were not run
-    return numbers.assign(our_data=data, our_learning_rate=ours["optim.lr"])
+    ours = look_up_setting(context, "data.name")
+    data = ours.groupby(numbers["data.name"]).transform("first")  # also for cells that were not run
+    return numbers.assign(our_data=data, our_learning_rate=look_up_setting(context, "optim.lr"))
 
 
 def _describe_runs(context: Context) -> list[str]:
