@@ -1,7 +1,8 @@
 """Builds all tables and figures from the data sets: `snakemake --cores N`.
 
-Targets: `all` (default), a paper (`acid`), `claims`, a single table or figure (`acid_figure_5`), `report`,
-`wandb_report`, `snakemake_report`, and `pilot`, which chooses the learning rates for a scale.
+Targets: `all` (default), `papers` (only their numbered tables and figures), a paper (`acid`), `claims`, a single table
+or figure (`acid_figure_5`), `report`, `wandb_report`, `snakemake_report`, and `pilot`, which chooses learning rates.
+Only some runs: `--config cells="acid_table_4 workers=64"` or `hours=8`, see docs/cells.md.
 Settings: `--config scale=reduced device=cuda wandb=online set="seeds=[0] acid.workers=[4,16]"`, see docs/settings.md.
 Another workflow can import this one as a `module`, with these settings as its `config`. Its folders are then set by
 `results` and `figures`, not by `prefix`.
@@ -27,7 +28,7 @@ report: "workflow/report/workflow.rst"
 
 flow.enter_environment(sys.executable)
 flow.refuse_unknown_targets(sys.argv, workflow.main_snakefile)
-setup = flow.Setup.read_or_exit(config)
+setup = flow.Setup.read_or_exit(config, workflow)
 plan, call = setup.plan, setup.call(workflow)
 display = flow.Display(setup, call)
 table_of_runs = str(setup.figures / plan.scale.name / "runs.csv")
@@ -41,7 +42,12 @@ wildcard_constraints:
 rule all:
     input:
         flow.files_of_items(setup),
-        [] if plan.only_shipped else table_of_runs,
+        table_of_runs if setup._packs_runs else [],
+
+
+rule papers:
+    input:
+        flow.files_of_items(setup, "papers"),
 
 
 for group in (*flow.PAPERS, flow.CLAIMS):
@@ -51,6 +57,7 @@ for group in (*flow.PAPERS, flow.CLAIMS):
             group
         input:
             flow.files_of_items(setup, group),
+            lambda w: call._list_chosen(),
 
 
 include: "workflow/rules/data.smk"

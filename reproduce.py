@@ -2,6 +2,8 @@
 
     python3 reproduce.py                   create .venv from requirements.lock, then build all tables and figures
     python3 reproduce.py acid_figure_5     build one of them, those of a paper (acid, forward_gradient), or the claims
+    python3 reproduce.py papers            build only the papers' numbered tables and figures
+    python3 reproduce.py cells acid_table_4     list published values, ours, and the command that trains them
     python3 reproduce.py report            show all of them on one page, results/quick/report.html
     python3 reproduce.py -n                show what would be done
     python3 reproduce.py --config scale=reduced device=cuda     change settings, see docs/settings.md

@@ -3,8 +3,9 @@
 # `needs` lists grids of run settings: all combinations of the values in lists are run, with each of the scale's seeds.
 # `label` is the paper's own number, and `paper_setting` what it trained; the values that it prints are in cells.csv. A
 # scale can leave out parts of a grid, and says so in `note`.
-# `experiments` lists grids in the paper's own settings instead, which a scale translates and thins (`thinning`); a table
-# with cells and without `needs` runs each cell that way. `cells_of` takes the cells and runs of other tables.
+# `experiments` lists a figure's curves in the paper's own settings. Without `needs`, a scale translates and runs each
+# curve, and each cell of a table. With `needs`, the other curves and cells can be asked for, and get the setting of the
+# nearest of these runs. `headline` names the cells that come first. `cells_of` takes the cells and runs of other tables.
 # `panels` lists the metrics of these runs that the W&B report plots (`cosine/0`: of block 0), by kind: over_epochs,
 # over_time (simulated; over_log_time: its logarithm), final (the last value). `view` lists those of a saved view.
 figure_1:
@@ -18,6 +19,9 @@ figure_1:
     two communications per gradient and for A²CiD² at one. Lines show the mean over seeds, bands the range.
   build: unlocked.papers.acid.items.paper_figures.figure_1
   panels: { over_epochs: [train_loss, consensus_distance] }
+  experiments:
+    - &ring_of_64 { data.name: imagenet, method: baseline, graph: ring, rate: [1, 2], workers: 64 }
+    - { <<: *ring_of_64, method: acid, rate: 1 }
   needs:
     - grid: &doubled_baseline
         <<: &larger_setup
@@ -59,6 +63,10 @@ figure_3:
     from the paper's caption, read from a machine transcript (OCR) of the PDF.
   build: unlocked.papers.acid.items.paper_figures.figure_3
   panels: { over_epochs: [train_loss] }
+  experiments:
+    - &all_sizes { data.name: cifar10, method: baseline, graph: complete, rate: 1, workers: [4, 8, 16, 32, 64] }
+    - { <<: *all_sizes, rate: 2, workers: 64 }
+    - { data.name: cifar10, method: allreduce, workers: 64 }
   needs:
     - grid: { method: baseline, graph: complete, workers: "${scale.acid.workers}", rate: 1.0 }
     - grid: { method: baseline, graph: complete, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
@@ -73,6 +81,8 @@ figure_4:
     the same total number of gradients. Lines show the mean over seeds.
   build: unlocked.papers.acid.items.paper_figures.figure_4
   panels: { over_epochs: [train_loss] }
+  experiments:
+    - { <<: *all_sizes, method: [baseline, acid], graph: ring }
   needs:
     - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.workers}", rate: 1.0 }
 figure_5:
@@ -86,6 +96,9 @@ figure_5:
     Lines show the mean over seeds, bands the range.
   build: unlocked.papers.acid.items.paper_figures.figure_5
   panels: { over_epochs: [train_loss, consensus_distance] }
+  experiments:
+    - *ring_of_64
+    - { <<: *ring_of_64, method: acid, rate: 1, workers: [16, 32, 64] }
   needs:
     - grid: *doubled_baseline
     - grid: *accelerated
@@ -147,6 +160,7 @@ table_4:
     Accuracy of the average of all workers. One communication per gradient. All runs compute the same total number of
     gradients.
   build: unlocked.papers.acid.items.paper_tables.table_4
+  headline: [{ workers: 64, graph: [ring, null] }]
   panels: { final: [test_accuracy] }
   needs:
     - grid: { method: allreduce, workers: "${scale.acid.workers}" }

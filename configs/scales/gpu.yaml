@@ -32,12 +32,7 @@ acid:
     conv_clipped: { model.name: conv, model.width: 4, optim.clip: 1.0 }
     batch_norm: {} # the settings under `training`, unchanged
   items:
-    figure_3: &three_sizes { note: "Thinned: n = 8 and 32 are left out." }
-    figure_4: *three_sizes
-    figure_5: &two_sizes { note: "Thinned: n = 32 is left out." }
-    table_4: *three_sizes
-    table_5: *two_sizes
-    complete_graph: *three_sizes
+    complete_graph: &three_sizes { note: "Thinned: n = 8 and 32 are left out." }
     ring_curves: *three_sizes
     equivalent_rate: { note: "Thinned: n = 8 and 32, and the highest communication rate, are left out." }
     conditions: { seeds: 1, note: "Thinned: one seed; label-sorted data are left out." }

@@ -1,8 +1,8 @@
 # Scale models of both papers, small enough for two cores: CIFAR-10, and ResNet-18 with BatchNorm and an eighth of the
 # width. Gossip keeps the paper's recipe and its number of gradients per worker (regime `scale_model`); our own studies
 # of it train for ten epochs. Forward gradients keep the paper's auxiliary nets and learning rates.
-# Apart from the items on request, the runs of this file are exactly the shipped ones.
 format: 3
+shipped: photographs # of the papers' cells and curves, the shipped ones are trained unless others are asked for
 about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
 seeds: [0, 1, 2]
 # Two more seeds for A7 with 16 workers, which three left undecided, and for the local and random guesses of B3.
@@ -35,18 +35,10 @@ acid:
       needs:
         - grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }
         - grid: { method: acid, graph: ring, workers: 16 }
-    table_4:
-      <<: &scale_model { regimes: [scale_model], seeds: 1 }
-      note: >
-        Thinned: only 16 and 64 workers, and no exponential graph. Three seeds for all-reduce and the ring with 64
-        workers, one elsewhere.
+    table_4: &scale_model # its other cells get the setting of these runs
+      regimes: [scale_model]
       needs:
-        - grid: { method: allreduce, workers: [16, 64] }
-        - grid: &complete { method: baseline, graph: complete, pairing: availability, workers: [16, 64] }
-        - grid: &rings { method: baseline, graph: ring, pairing: availability, workers: [16, 64] }
-        - grid: &accelerated_rings { <<: *rings, method: acid }
-        - grid: &large_ring { <<: *rings, method: [baseline, acid], workers: 64, seed: "${seeds}" }
-        - grid: { method: allreduce, workers: 64, seed: "${seeds}" }
+        - grid: &large_ring { method: [baseline, acid], graph: ring, pairing: availability, workers: 64, seed: "${seeds}" }
     larger_setting: &large
       seeds: 1
       note: >
@@ -67,30 +59,11 @@ acid:
         - grid: { <<: *cluster, method: baseline, graph: ring, pairing: availability, rate: [1.0, 2.0] }
         - grid: { <<: *cluster, method: acid, graph: ring, pairing: availability, rate: 1.0 }
     larger_setting_statistics: *large
-    figure_1:
-      regimes: [scale_model]
-      note: "Thinned: only 64 workers."
-      needs:
-        - grid: &two_rates { <<: *rings, workers: 64, rate: [1.0, 2.0] }
-        - grid: { <<: *accelerated_rings, workers: 64 }
-    figure_3:
-      <<: *scale_model
-      note: "Thinned: one seed, and only 16 and 64 workers."
-      needs:
-        - grid: *complete
-        - grid: { <<: *complete, workers: 64, rate: 2.0 }
-        - grid: { method: allreduce, workers: 64 }
-    figure_4:
-      <<: *scale_model
-      note: "Thinned: only the rings of table 4, with one seed for 16 workers."
-      needs: [{ grid: *rings }, { grid: *accelerated_rings }, { grid: *large_ring }]
-    figure_5:
-      regimes: [scale_model]
-      note: "Thinned: only 16 workers, with one seed, and 64."
-      needs: [{ grid: *two_rates }, { grid: *large_ring }, { grid: { <<: *accelerated_rings, seed: 0 } }]
-    table_5:
-      <<: *large
-      note: "Thinned: one seed, 16 workers, only the ring, and A²CiD² only at one communication per gradient."
+    figure_1: *scale_model
+    figure_3: { <<: *scale_model, needs: [{ grid: { <<: *large_ring, method: baseline, graph: complete, seed: 0 } }] }
+    figure_4: *scale_model
+    figure_5: *scale_model
+    table_5: { <<: *large, note: "" }
     table_6:
       <<: *perceptron
       note: Times and counts depend on the clocks, not on the net.
@@ -274,8 +247,8 @@ acid:
         - { grid: { method: baseline, graph: ring, workers: 16, rate: 2.0 }, regimes: *two_nets }
         - { grid: &single { method: acid, graph: ring, workers: 16, rate: 1.0 }, regimes: *two_nets }
         - { grid: { <<: *single, dynamics: released }, regimes: [mlp] }
-        - { grid: { <<: *rings, workers: 64, rate: 2.0 }, regimes: [scale_model] }
-        - { grid: { <<: *rings, workers: 64, method: acid }, regimes: [scale_model] }
+        - { grid: { <<: *large_ring, method: baseline, rate: 2.0 }, regimes: [scale_model] }
+        - { grid: { <<: *large_ring, method: acid }, regimes: [scale_model] }
     A8: &not_run { needs: [] }
     A9: *not_run
     A10: { needs: [{ grid: { <<: *single, method: [baseline, acid] }, regimes: [perceptron, batch_norm] }] }
@@ -346,43 +319,7 @@ forward_gradient:
     imagenet32: { data.name: "${forward_gradient.large.data}", data.size: 32, optim.epochs: 5 }
     cifar100: { data.name: cifar100 }
     fashion_mnist: { data.name: fashion_mnist }
-  thinning: # a rule without `seeds` leaves its experiments out
-    # three seeds for backpropagation, and for local guesses and local learning with a cnn, in 8 blocks; one for all else
-    - { when: { model.name: resnet18_16 }, seeds: 1 }
-    - { when: { data.name: &other_data [cifar100, fashion_mnist] }, seeds: 1 }
-    - { when: { data.name: imagenet32, guess: local }, seeds: 1 }
-    - { when: { target: intermediate }, seeds: 1 }
-    - { when: { guess: [random, ntk, fixed_ntk] }, seeds: 1 }
-    - { when: { auxiliary: [mlp, linear, predsim] }, seeds: 1 }
-    - { when: { probes: cnn }, seeds: 1 }
-    # Gaussian guesses, which the paper finds as good as Rademacher ones
-    - when: { distribution: rademacher }
-    # beyond the main methods, linear auxiliary nets, which take half the time
-    - when: { auxiliary: [cnn, mlp], item: [table_5, table_6, table_11] }
-    - when: { auxiliary: [cnn, mlp], item: [table_4, figure_2, figure_7], guess: random }
-    - when: { auxiliary: mlp, target: local }
-    - when: { auxiliary: mlp, guess: ntk }
-    - when: { item: [table_5, table_12], guess: [ntk, random] }
-    - when: { item: table_12, target: global }
-    - when: { probes: cnn, space: activity }
-    # 16 blocks
-    - when: { <<: &sixteen { model.name: resnet18_16 }, auxiliary: mlp }
-    - when: { <<: *sixteen, item: [table_5, table_6, table_7, table_9, table_11, table_12] }
-    - when: { <<: *sixteen, item: table_4, guess: random }
-    - when: { <<: *sixteen, guess: ntk, auxiliary: cnn }
-    - when: { <<: *sixteen, probes: cnn }
-    # other data
-    - when: { data.name: imagenet32, guess: [ntk, random] }
-    - when: { data.name: imagenet32, auxiliary: [mlp, linear] }
-    - when: { data.name: imagenet32, space: activity }
-    - when: { data.name: imagenet32, <<: *sixteen }
-    - when: { data.name: *other_data, target: local, guess: random }
-    # on other data and at another width, a cnn and guesses in the weights; on CIFAR-100 also noise in the activities
-    - when: { item: &elsewhere [table_7, table_8, table_9, table_10], auxiliary: [mlp, linear] }
-    - when: { item: *elsewhere, space: activity, data.name: [cifar10, fashion_mnist] }
-    - when: { item: *elsewhere, space: activity, guess: local }
-    - when: { item: *elsewhere, guess: ntk }
-    - when: { model.width: [2, 4] }
+    imagenette: { data.name: imagenette, data.size: 64 }
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
     auxiliary_width:
       regimes: [one_rate]

@@ -1,5 +1,6 @@
 # For judging the claims on a workstation: Fashion-MNIST, up to 64 workers, ten seeds (five for tables and figures).
 format: 3
+shipped: reduced # of the papers' cells and curves, the shipped ones are trained unless others are asked for
 about: Fashion-MNIST (14x14), small nets
 seeds: [0, 1, 2, 3, 4]
 claim_seeds: [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
@@ -29,9 +30,7 @@ acid:
     A12: { <<: *perceptron, seeds: [0, 1, 2] }
   items:
     table_4:
-      note: >
-        Thinned: n = 8 and 32 are left out, and the exponential graph of 4 workers, which has the same edges as the
-        complete graph.
+      note: The exponential graph of 4 workers has the same edges as the complete graph.
       needs:
         - grid: { method: allreduce, workers: "${acid.workers}" }
         - grid: { method: baseline, graph: [complete, ring], workers: "${acid.workers}" }
@@ -108,17 +107,14 @@ acid:
         - grid: &twice { <<: *pairs, method: baseline, workers: 64 }
         - grid: { <<: *twice, method: acid, rate: 1.0 }
     figure_3:
-      note: "Thinned: n = 8 and 32 are left out, and (b) has only one communication per gradient."
       needs:
         - grid: { method: baseline, graph: complete, workers: "${acid.workers}" }
         - grid: { method: allreduce, workers: "${acid.largest}" }
-    figure_4: { note: "Thinned: n = 8 and 32 are left out." }
     figure_5:
       seeds: 3
-      note: "Thinned: n = 32 is left out."
       regimes: *conv_net
       needs: [{ grid: *twice }, { grid: { <<: *pairs, method: acid, rate: 1.0 } }]
-    table_5: { seeds: 3, note: "Thinned: n = 32 and the complete graph are left out.", needs: *clusters }
+    table_5: { seeds: 3, needs: *clusters }
     table_6:
       note: These are the runs of Table 4, whose gradient times vary far more than the paper's.
       needs:
@@ -211,23 +207,6 @@ forward_gradient:
         - grid: &widths { model.width: [0.0625, 0.1875], target: global, guess: random, space: [weight, activity] }
         - grid: { <<: *widths, guess: local, auxiliary: cnn }
   data_sets: { fashion_mnist: {} }
-  thinning: # cnn auxiliary nets; what the figures and tables beyond the paper do not train anyway has one seed
-    - { when: { model.name: resnet18_16 }, seeds: 3 }
-    - { when: { data.name: imagenet32 }, seeds: 3 }
-    - { when: { distribution: rademacher }, seeds: 3 }
-    - { when: { item: [table_5, table_6, table_8, table_10, table_12, figure_2, figure_5, figure_7, figure_9] }, seeds: 1 }
-    - when: { auxiliary: mlp }
-    - when: { auxiliary: linear, guess: [ntk, fixed_ntk, random] }
-    - when: { auxiliary: linear, model.name: resnet18_16 }
-    - when: { auxiliary: linear, item: [table_5, table_6] }
-    - when: { model.name: resnet18_16, guess: [ntk, fixed_ntk] }
-    - when: { model.name: resnet18_16, target: local, guess: random, item: [table_4, table_9] }
-    - when: { distribution: rademacher, model.name: resnet18_16 }
-    - when: { distribution: rademacher, item: [table_5, table_12] }
-    - when: { data.name: imagenet32, model.name: resnet18_16 }
-    - when: { data.name: imagenet32, auxiliary: linear }
-    - when: { data.name: imagenet32, guess: ntk }
-    - when: { model.width: 4 }
   training:
     data: { name: fashion_mnist, size: 14 }
     model: { width: 0.125, init: default, auxiliaries: default }

@@ -9,7 +9,7 @@ rerun-triggers: [mtime, params, input]
 # Without Snakemake's lock, the next call works after a kill -9 or a power cut. Two calls at once are safe, because
 # every run has its own lock.
 nolock: true
-# Of up to 100 runs, start the longest one. The default scheduler would solve an integer program for every job.
+# Start jobs in the order of their priority. The default scheduler would solve an integer program for every job.
 scheduler: greedy
 scheduler-subsample: 100
 # With `--sdm conda`, rules run in the environment of environment.yml, and find this package by PYTHONPATH.

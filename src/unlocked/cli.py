@@ -45,6 +45,7 @@ ZIP = {"type": Path, "nargs": "?", "const": Path(), "metavar": "ZIP"}
 OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "name": {"metavar": "NAME"},
     "names": {"nargs": "+", "metavar": "NAME"},
+    "selection": {"nargs": "*", "metavar": "ITEM|SETTING=VALUE", "help": "e.g. acid_table_4 workers=32,64 seed=0"},
     "words": {"nargs": argparse.REMAINDER},
     "configs": {"nargs": "*", "type": Path, "metavar": "CONFIG", "help": "settings files, one per run"},
     "--scale": {"default": "quick", "help": "quick, reduced, photographs, gpu, paper (default: %(default)s)"},
@@ -181,7 +182,7 @@ def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
         return [run for run, _ in listed], {run.id: items for run, items in listed}
     if not (arguments.runs or arguments.batch):
         raise SettingError("train", "", "needs config files, --runs, --batch or --list")
-    plan = read_plan(arguments)
+    plan = read_plan(arguments).including(arguments.runs or ())
     job = plan.batches[choose("batch", arguments.batch, plan.batches)].runs if arguments.batch else ()
     names = [choose("run", name, plan.runs) for name in (*job, *(arguments.runs or ()))]
     return [plan.runs[name] for name in names], {name: arguments.items or plan.items_of(name) for name in names}
@@ -210,8 +211,18 @@ def reproduce(arguments: argparse.Namespace) -> None:
     targets.build(arguments.words, paths.ROOT)
 
 
+def cells(arguments: argparse.Namespace) -> None:
+    """List cells of the papers with the published value, ours, the cost here and the command that trains them."""
+    from unlocked.report import _cells
+
+    sources = read_sources(arguments)
+    selection = " ".join(arguments.selection)
+    rows = _cells.list_cells(sources, selection)
+    print(json.dumps(rows, indent=1) if arguments.json else _cells.format_cells(sources, rows, selection))
+
+
 def item(arguments: argparse.Namespace) -> int:
-    """Create figures and tables from run records."""
+    """Create figures and tables from the recorded and the shipped runs."""
     if arguments.serve is not None:
         from unlocked.workflow import fork_server
 
@@ -222,7 +233,7 @@ def item(arguments: argparse.Namespace) -> int:
 
 def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     """Create one figure or table. The message of any error names it."""
-    if plan.only_shipped:
+    if plan.only_shipped or plan.scale.head.shipped == plan.scale.name:
         from unlocked.report.redraw import build
     else:
         from unlocked.report.build import build
@@ -260,15 +271,23 @@ def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
 
 
 def claims(arguments: argparse.Namespace) -> None:
-    """Judge the papers' claims by the recorded runs, or show the stored verdicts if there are none."""
+    """Judge the papers' claims by the recorded and shipped runs; without records, show the stored verdicts."""
+    from unlocked._utils.console import say
     from unlocked.analysis import claims
+    from unlocked.items._copies import note_copies
 
     sources = read_sources(arguments, ["claims_verdicts"])
     if arguments.power:
         show_power(arguments, sources.plan)
         return
     kept = sources.frames.runs.empty and note_kept(sources, sources.verdicts)
-    judged = claims.read(sources.verdicts) if kept else claims.table(sources.plan.claims, sources.frames)
+    if kept:
+        judged = claims.read(sources.verdicts)
+    else:
+        frames, others = sources._gather([*sources.plan.runs])
+        if note := note_copies(frames.runs, others):
+            say(note.strip())
+        judged = claims.table(sources.plan.claims, frames)
     rows = json.loads(judged.to_json(orient="records"))  # pandas turns NaN into null
     print(json.dumps(rows, indent=1, ensure_ascii=False) if arguments.json else claims.as_text(judged))
 
@@ -364,6 +383,7 @@ RECORDED = f"{PLANNED} --results --figures"
 GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their options
     "build and look": {
         reproduce: "words",
+        cells: f"selection {RECORDED} --json",
         report: f"{RECORDED} --out --gallery --wandb --upload --dry-run",
         browse: RECORDED,
         claims: f"{RECORDED} --json --power",

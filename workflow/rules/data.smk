@@ -7,6 +7,7 @@ rule data:
         str(setup.results / "data" / "{name}.json"),
     log:
         str(setup.results / "logs" / "data" / "{name}.log"),
+    priority: 10**9  # before the trainings on other data, which would else overtake those that wait for it
     conda:
         "../../environment.yml"
     resources:

@@ -13,6 +13,7 @@ for item in plan.items.values():
             str(setup.results / plan.scale.name / item.paper / "logs" / f"{item.id}.log"),
         benchmark:
             str(setup.results / plan.scale.name / item.paper / "benchmarks" / f"{item.id}.tsv")
+        priority: call._prioritise(item.name)
         localrule: True
         conda:
             "../../environment.yml"

@@ -25,7 +25,7 @@ rule train:
         str(setup.results / plan.scale.name / "{paper}" / "logs" / "{run}.log"),
     wildcard_constraints:
         run=flow.runs_of_one_process(setup),
-    priority: lambda w: round(plan.runs[w.run].estimate().seconds)
+    priority: lambda w: call._priorities[w.run]
     group:
         lambda w: executor.group(plan.runs[w.run])
     conda:

@@ -27,12 +27,14 @@ POINT: dict[str, Any] = {"linestyle": "", "marker": "o", "markersize": 3.2, "mar
 
 
 def measure_agreement(context: Context) -> pd.DataFrame:
-    """Return the item's cells of accuracies, as `compare_cells` does, with three more columns.
+    """Return the item's cells of accuracies, as `compare_cells` does, with four more columns.
 
     `orderings` is the number of cells that the paper shows to be clearly worse than this one, and `reproduced` the
-    number of those that are worse in our runs, too. Two cells are compared if they are of one table and data set, and
-    have different runs of ours. They are clearly ordered if they are further apart than the sum of their deviations;
+    number of those that are worse in our runs, too. Two cells are compared if they are of one table and data set.
+    They are clearly ordered if they are further apart than the sum of their deviations;
     where the paper prints none, the median of those that it prints is taken. `our_data` is our runs' data set.
+
+    Of cells that share their runs, only one is `counted`: the first whose data set is ours, or else the first.
     """
     cells = compare_cells(context).assign(run_ids=[cell.runs for cell in context.cells])
     is_accuracy = cells["metric"] == "accuracy"
@@ -40,13 +42,15 @@ def measure_agreement(context: Context) -> pd.DataFrame:
     our_data = look_up_setting(context, "data.name")[is_accuracy].tolist()
     deviations = pd.to_numeric(cells["published_deviation"], errors="coerce")
     cells = cells.assign(published=cells["published"].astype(float), published_deviation=deviations)
+    preferred = (cells["data.name"] != pd.Series(our_data, dtype=object)).sort_values(kind="stable").index
+    cells["counted"] = ~cells["run_ids"][preferred].duplicated() & (cells["runs"] + cells["diverged"] > 0)
     known = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))
     orderings = [0] * len(cells)
     reproduced = [0] * len(cells)
     for _, table in known.groupby(["item", "data.name"]):
         for better, worse in itertools.permutations(table.itertuples(), 2):
             gap = round(better.published - worse.published - better.spread - worse.spread, 6)
-            if gap > 0 and better.run_ids != worse.run_ids:
+            if gap > 0:
                 orderings[better.Index] += 1
                 reproduced[better.Index] += better.score > worse.score
     return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced, our_data=our_data)
@@ -66,8 +70,8 @@ def correlate_ranks(cells: pd.DataFrame) -> float:
 
 
 def _scored(cells: pd.DataFrame) -> pd.DataFrame:
-    """Return the cells that were run, with our value as `score`. A cell whose runs all diverged has the worst."""
-    known = cells[cells["runs"] + cells["diverged"] > 0]
+    """Return the cells that count, with our value as `score`. A cell whose runs all diverged has the worst."""
+    known = cells[cells.get("counted", cells["runs"] + cells["diverged"] > 0)]
     return known.assign(score=known["ours"].fillna(0.0))
 
 
@@ -100,7 +104,9 @@ def _sum_up(cells: pd.DataFrame) -> str:
     orderings = cells["orderings"].sum()
     share = f" ({100 * reproduced / orderings:.0f} %)" if orderings else ""
     correlation = _name_correlation(cells, "; rank correlation within data sets ")
-    run = f"{len(_scored(cells))} of {len(cells)} cells run"
+    filled = (cells["runs"] + cells["diverged"] > 0).sum()
+    counted = len(_scored(cells))
+    run = f"{filled} of {len(cells)} cells run" + f", {counted} distinct" * int(counted < filled)
     return f"{run}{correlation}; {reproduced} of {orderings} clear orderings reproduced{share}"
 
 

@@ -14,10 +14,12 @@ class TableCell:
     item: str  # where the paper prints it, e.g. table_4
     settings: Mapping[str, Any]  # of the paper's experiment, named like the settings of runs
     metric: str  # `accuracy` is the test accuracy in percent after the last epoch
-    value: str  # as printed
+    value: str  # as printed; empty for a curve of a figure
     deviation: str = ""  # standard deviation, as printed; empty if the paper gives none
     repeats: int | None = None  # number of the paper's runs, if it gives one
     runs: tuple[str, ...] = ()  # ids of our runs, one per seed; empty if the scale leaves the experiment out
+    possible: tuple[str, ...] = ()  # ids of all runs that can be asked for, also those that the scale leaves out
+    refusal: str = ""  # why there are none, if the scale's settings do not allow the experiment
 
 
 def matches(settings: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:

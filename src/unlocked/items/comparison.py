@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import pandas as pd
 
+from unlocked.items._copies import mark_copies, name_copies
 from unlocked.items.context import Context
 from unlocked.items.table import NONE, OURS, PUBLISHED, Row, Table, mean_deviation
 
@@ -24,12 +25,13 @@ def compare_cells(context: Context, measures: Mapping[str, pd.Series] | None = N
     Returns:
         The columns `item`, the settings of the paper's experiment, `metric`; `ours` and `ours_deviation` over the
         `runs` that did not diverge (missing without any), `diverged`; `published` and `published_deviation` as text,
-        with the paper's digits, and `published_runs`.
+        with the paper's digits, and `published_runs`. If runs have different copies of a data set, also `our_copy`.
     """
     frames = context.frames
     measures = {"accuracy": 100 * frames.column("test_accuracy").astype(float), **(measures or {})}
     diverged = frames.column("diverged").astype(bool)
     names = list(dict.fromkeys(name for cell in context.cells for name in cell.settings))
+    copies = name_copies(frames.runs)
     rows = []
     for cell in context.cells:
         finished = [name for name in cell.runs if name in diverged.index]
@@ -47,6 +49,7 @@ def compare_cells(context: Context, measures: Mapping[str, pd.Series] | None = N
                 "published": cell.value,
                 "published_deviation": cell.deviation,
                 "published_runs": cell.repeats,
+                **({"our_copy": copies.get(finished[0]) if finished else None} if len(copies) else {}),
             }
         )
     return pd.DataFrame(rows)
@@ -91,13 +94,19 @@ def tabulate_cells(
         ours: Format of our values.
     """
     printed: dict[str, dict[str, str]] = {}
+    marks = mark_copies(context.frames.runs)
     for cell in numbers.to_dict("records"):
+        mark = marks.get(cell.get("our_copy"), "")
         for row, column in place(cell):
-            pair = {column + OURS: ours(cell), column + PUBLISHED: format_published(cell)}
+            pair = {column + OURS: ours(cell) + mark, column + PUBLISHED: format_published(cell)}
             printed.setdefault(row, {}).update(pair)
     texts = pd.DataFrame(list(printed.values()), index=pd.Index(printed, name=corner)).fillna(NONE)
     numeric = (False, *[True] * len(texts.columns))
-    notes = (*notes, *_describe_sources(context, numbers))
+    notes = (
+        *(f"{mark} Trained on {name}." for name, mark in marks.items()),
+        *notes,
+        *_describe_sources(context, numbers),
+    )
     return Table.of_texts(texts.reset_index(), numeric=numeric, notes=notes, numbers=numbers)
 
 

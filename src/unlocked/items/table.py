@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -74,10 +75,17 @@ class Table:
         return tuple(name.endswith(PUBLISHED) for name in self.columns)
 
     def markdown(self) -> str:
-        """Return the table and its notes in Markdown. Bars in cells are escaped."""
+        """Return the table and its notes in Markdown. Bars in cells are escaped.
+
+        Of two columns with our values and the published ones, only the first says what they are.
+        """
+        headers = [name.removesuffix(OURS) for name in self.columns]
+        for place, (before, name) in enumerate(itertools.pairwise(tuple(headers)), 1):
+            if name == before + PUBLISHED:
+                headers[place] = "*published*"
         align = ["right" if numeric else "left" for numeric in self.numeric]
         cells = [[cell.replace("|", r"\|") for cell in row] for row in self.emphasised("*{}*")]
-        body = pd.DataFrame(cells, columns=self.columns).to_markdown(index=False, disable_numparse=True, colalign=align)
+        body = pd.DataFrame(cells, columns=headers).to_markdown(index=False, disable_numparse=True, colalign=align)
         return "\n\n".join([body, *self.notes])
 
     def emphasised(self, template: str, escape: Callable[[str], str] = str) -> list[list[str]]:

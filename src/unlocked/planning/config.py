@@ -140,6 +140,11 @@ class ScaleHead(Settings):
     job_minutes: float = setting(
         30.0, "on a cluster, runs that take less than a tenth of this time share jobs", above=0, most=1e6
     )
+    shipped: str | None = setting(
+        None,
+        "the scale whose shipped runs say which cells and curves of the papers are trained by default, unless a paper "
+        "has a `thinning`; null: all of them",
+    )
 
     def check(self) -> None:
         self.refuse_idle("more_seeds", bool(self.undecided), "claims in undecided")

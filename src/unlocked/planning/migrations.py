@@ -156,11 +156,14 @@ def _renumber_references(value: Any) -> Any:
 
 
 def renumber_value(paper: str, value: Mapping[str, str]) -> dict[str, str]:
-    """Return a published value that a user added, with today's name of the table that has its row and column."""
+    """Return a published value that a user added, with today's name of the table that has its row and column.
+
+    Labels once named our data, as in `CIFAR-10 (ours: scikit-learn digits)`; they lose that part.
+    """
     earlier = EARLIER_LABELS.get(paper, {}).get(value["item"])
     if earlier and re.search(earlier, f"{value['row']} | {value['column']}"):
         return {**value, "item": RENUMBERED[paper][value["item"]]}
-    return dict(value)
+    return {**value, **{key: re.sub(r" \(ours: [^)]*\)", "", value[key]) for key in ("row", "column")}}
 
 
 def upgrade_scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any], list[str]]:

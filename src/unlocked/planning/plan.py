@@ -1,31 +1,37 @@
 """Lists the runs that the figures and tables of a scale need, each run once. The Snakefile reads everything from here.
 
+Every cell and curve of the papers has its possible runs, one per seed. A plan holds those that the scale trains by
+default, and `Plan.including` adds others that were asked for or are found on disk.
+
 Does not import torch, because Snakemake imports this module at every start.
 """
 
 from __future__ import annotations
 
+import copy
 import functools
 import itertools
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
+from unlocked._utils import paths
 from unlocked._utils.console import say
-from unlocked.errors import choose
+from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import captions, config, lr_sweep, published
+from unlocked.planning import _shipped, captions, config, lr_sweep, published
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
 from unlocked.planning.schema import SUFFIXES, ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
-from unlocked.settings import build, flatten, inside
+from unlocked.settings import build, dotted, flatten, inside
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 CLAIM_VALUE = re.compile(r"\$\{claim\.(\w+)\}")
+_Point = dict[str, Any]  # the settings in which a run differs from the scale's `training`
 Resolved = Callable[[Mapping[str, Any]], dict[str, Any]]  # `config.resolver`
 
 
@@ -52,6 +58,28 @@ class Item:
     runs: tuple[str, ...]
     cells: tuple[TableCell, ...] = ()  # the published cells that it shows, each with our runs
     left_out: int = 0  # how many of its `experiments` the scale does not run
+    curves: tuple[TableCell, ...] = ()  # these experiments, as cells without a published value
+
+    @property
+    def experiments(self) -> tuple[TableCell, ...]:
+        """The paper's experiments that it shows: curves, then cells."""
+        return (*self.curves, *self.cells)
+
+    @property
+    def possible_runs(self) -> tuple[str, ...]:
+        """The ids of all runs that it can show, in the paper's order."""
+        return tuple(dict.fromkeys(itertools.chain(*(cell.possible for cell in self.experiments), self.runs)))
+
+    def showing(self, runs: Container[str]) -> Item:
+        """Return the item with exactly those of its possible runs that are among `runs`."""
+
+        def keep(names: Iterable[str]) -> tuple[str, ...]:
+            return tuple(name for name in names if name in runs)
+
+        cells = tuple(replace(cell, runs=keep(cell.possible)) for cell in self.cells)
+        curves = tuple(replace(curve, runs=keep(curve.possible)) for curve in self.curves)
+        left_out = sum(not curve.runs for curve in curves)
+        return replace(self, runs=keep(self.possible_runs), cells=cells, curves=curves, left_out=left_out)
 
     @property
     def name(self) -> str:
@@ -113,11 +141,13 @@ class Plan:
         self.overrides = tuple(overrides)
         self.scale: Scale = config.load_scale(scale, self.overrides)
         self.runtime = dict(runtime or {})
-        self.runs: dict[str, Run] = {}
+        self.possible_runs: dict[str, Run] = {}  # also those that are trained only if they are asked for
         self.items: dict[str, Item] = {}
         self.claims: dict[str, Claim] = {}  # empty unless an item about claims is included
         self._ids: dict[tuple[Any, ...], str] = {}  # run ids by paper and grid point
         self._bases = {key: self._base(key) for key in PAPERS}
+        if shipped := self.scale.head.shipped:
+            choose("shipped", shipped, sorted(path.parent.name for path in paths.FIGURES.glob(f"*/{_shipped.TABLE}")))
         entries = {group: read_yaml(CONFIGS / group / "items.yaml") for group in (*PAPERS, CLAIMS)}
         self._refuse_unknown(entries)
         for paper in PAPERS:
@@ -129,8 +159,30 @@ class Plan:
             if chosen := [key for key in own if f"{group}_{key}" in wanted]:
                 self._read_items(group, own, chosen, resolved)
         self.pilot = {paper: self._pilot_runs(paper) for paper in PAPERS} if only is None else {}  # run ids by cell
+        self.runs = self._collect_runs()
         if only is None:
             self._tell_idle()
+
+    def _collect_runs(self) -> dict[str, Run]:
+        needed = {*self.runs_of_pilot}.union(*(item.runs for item in self.items.values()))
+        return {name: run for name, run in self.possible_runs.items() if name in needed}
+
+    def including(self, runs: Iterable[str]) -> Plan:
+        """Return the plan with these of its possible runs, too, in every cell and curve that they belong to."""
+        more = {*runs}
+        wider = {
+            name: item.showing(more.union(item.runs))
+            for name, item in self.items.items()
+            if more.intersection(item.possible_runs).difference(item.runs)
+        }
+        if not wider:
+            return self
+        plan = copy.copy(self)
+        for cached in ("wanted_by", "default_runs", "batches"):
+            vars(plan).pop(cached, None)
+        plan.items = self.items | wider
+        plan.runs = plan._collect_runs()
+        return plan
 
     def _tell_idle(self) -> None:
         """Print which user-defined `training` settings have no effect, because items or the sweep set other values."""
@@ -201,7 +253,7 @@ class Plan:
         def read_item(key: str) -> Item:
             entry = resolved({key: {**entries[key], **changes.get(key, {})}})[str(key)]
             with inside(f"configs/{group}/items.yaml: {key}"):
-                item = self._plan_item(group, str(key), build(ItemConfig, entry))
+                item = self._plan_item(group, str(key), build(ItemConfig, entry), "needs" in entries[key])
                 tables = [read_item(choose("cells_of", name, entries)) for name in item.config.cells_of]
             cells = [cell for table in tables for cell in table.cells]
             runs = dict.fromkeys([*shared, *item.runs, *(name for cell in cells for name in cell.runs)])
@@ -209,44 +261,102 @@ class Plan:
 
         self.items |= {f"{group}_{key}": read_item(key) for key in chosen}
 
-    def _plan_item(self, group: str, key: str, item: ItemConfig) -> Item:
+    def _plan_item(self, group: str, key: str, entry: ItemConfig, has_grids: bool) -> Item:
         """Add the runs of an item and return it.
 
-        Its published cells are looked up among the runs of its `needs`. Without `needs`, each cell of a table
-        of accuracies is run; other tables compute their cells.
+        Its cells and curves are looked up among the runs of its `needs`. Those that are not found get the setting of
+        the nearest of these runs if the item `has_grids` at every scale, and else the scale's translation. A table
+        without `needs` computes its cells unless they are accuracies.
         """
-        seeds = self.scale.seeds[: item.seeds]
-        tuning = [*itertools.chain(*self._pilot_runs(group, item.pilot).values())] if item.pilot else []
-        needed = tuning or list(dict.fromkeys(self._add_runs(group, item.needs, seeds, item.regimes)))
-        grids = [] if item.needs else item.experiments
-        experiments = [self._add_experiment(group, key, one, seeds) for grid in grids for one in expand_grid(grid)]
+        seeds = self.scale.seeds[: entry.seeds]
+        if entry.pilot and (tuning := self._pilot_runs(group, entry.pilot)):
+            return Item(group, key, entry, tuple(dict.fromkeys(itertools.chain(*tuning.values()))))
+        points = (one for need in entry.needs for one in need.points(seeds, self.scale.papers[group], entry.regimes))
+        needed = {self._add(group, point): point for point in points}
         cells = [cell for cell in published.read_cells(group) if cell.item == key]
-        if item.needs:
-            cells = self._match_cells(group, cells, needed)
-        elif all(cell.metric == "accuracy" for cell in cells):
-            cells = [replace(cell, runs=self._add_experiment(group, key, cell.settings, seeds)) for cell in cells]
-        runs = dict.fromkeys(itertools.chain(needed, *experiments, *(cell.runs for cell in cells)))
-        return Item(group, key, item, tuple(runs), tuple(cells), experiments.count(()))
-
-    def _add_experiment(
-        self, paper: str, item: str, experiment: Mapping[str, Any], seeds: Sequence[int]
-    ) -> tuple[str, ...]:
-        """Add the runs that stand for one of the paper's experiments at this scale, and return their ids."""
-        own = self.scale.papers[paper]
-        limits = [rule.seeds for rule in own.thinning if matches({**experiment, "item": item}, flatten(rule.when))]
-        if (point := own.translate(experiment)) is None:
-            return ()
-        return tuple(self._add(paper, point | {"seed": seed}) for seed in seeds[: min(limits, default=None)])
+        curves = [TableCell(key, one, "accuracy", "") for grid in entry.experiments for one in expand_grid(grid)]
+        if not (cells or curves) or not (needed or all(cell.metric == "accuracy" for cell in cells)):
+            return Item(group, key, entry, tuple(needed), tuple(cells))
+        found = self._match_cells(group, [*curves, *cells], needed)
+        if curves and needed.keys() - {name for cell in found for name in cell.runs}:
+            found = [replace(cell, refusal="its figure shows other runs" * (not cell.runs)) for cell in found]
+        else:
+            found = [self._add_experiment(group, cell, seeds, needed, has_grids) for cell in found]
+        item = Item(group, key, entry, tuple(needed), tuple(found[len(curves) :]), curves=tuple(found[: len(curves)]))
+        return item.showing({*needed, *self._list_default_runs(item)})
 
     def _match_cells(self, paper: str, cells: Sequence[TableCell], runs: Iterable[str]) -> list[TableCell]:
         """Return the cells, each with those of the runs that have its settings."""
-        settings = {name: flatten(self.runs[name].identity()) for name in runs} if cells else {}
+        settings = {name: flatten(self.possible_runs[name].identity()) for name in runs}
         matched = []
         for cell in cells:
-            wanted = self.scale.papers[paper].translate(cell.settings)
-            found = [name for name, own in settings.items() if wanted is not None and matches(own, wanted)]
-            matched.append(replace(cell, runs=tuple(found)))
+            wanted = self.scale.papers[paper].translate(cell.settings) if settings else None
+            found = tuple(name for name, own in settings.items() if wanted is not None and matches(own, wanted))
+            matched.append(replace(cell, runs=found, possible=found))
         return matched
+
+    def _add_experiment(
+        self, paper: str, cell: TableCell, seeds: Sequence[int], needed: Mapping[str, _Point], has_grids: bool
+    ) -> TableCell:
+        """Return a cell with a possible run for each seed, or with the reason why it cannot be trained."""
+        own = self.scale.papers[paper]
+        point = own.translate(cell.settings)
+        if cell.runs:
+            point = needed[cell.runs[0]]
+        elif point is None:  # the scale names nothing that stands for this data set
+            rest = {key: value for key, value in cell.settings.items() if key != "data.name"}
+            point = {**(own.translate(rest) or {}), "data.name": cell.settings["data.name"]}
+        elif needed and has_grids:
+            point = self._adapt_nearest(paper, point, needed)
+        try:
+            possible = [self._add(paper, point | {"seed": seed}) for seed in seeds]
+        except SettingError as error:
+            if not needed and self._count_seeds(paper, cell) != 0:
+                raise
+            return replace(cell, refusal=str(error))
+        return replace(cell, possible=tuple(dict.fromkeys([*possible, *cell.runs])))
+
+    def _adapt_nearest(self, paper: str, wanted: _Point, needed: Mapping[str, _Point]) -> _Point:
+        """Return the grid point of the most similar of the `needed` runs, changed to the `wanted` settings."""
+
+        def compare(name: str) -> tuple[int, list[bool]]:
+            run = self.possible_runs[name]
+            return len(wanted.keys() & dotted(type(run))), [run.get(key) == value for key, value in wanted.items()]
+
+        point = needed[max(needed, key=compare)] | wanted
+        known = dotted(PAPERS[paper].kind_of(self._bases[paper].shared | point))
+        return {key: value for key, value in point.items() if key in known}
+
+    def _list_default_runs(self, item: Item) -> Iterator[str]:
+        """Yield the runs of an item's cells and curves that are trained by default, besides its `needs`."""
+        shipped = self._find_shipped(item.paper)
+        if shipped and self._is_unchanged:
+            yield from _shipped.read_seconds(paths.FIGURES / shipped / _shipped.TABLE)
+        elif not item.config.needs or (shipped and item.config.needs == _plan_scale(shipped)[item.name].config.needs):
+            for cell in item.experiments:
+                yield from cell.possible[: self._count_seeds(item.paper, cell)]
+
+    def _find_shipped(self, paper: str) -> str | None:
+        """Return the scale whose shipped runs decide which of a paper's experiments are trained, if there is one."""
+        is_thinned = any(text.startswith(f"{paper}.thinning") for text in self.overrides)
+        return None if is_thinned or self.scale.papers[paper].thinning else self.scale.head.shipped
+
+    @property
+    def _is_unchanged(self) -> bool:
+        """Whether the runs have the ids of the shipped ones."""
+        return self.scale.name == self.scale.head.shipped and not self.overrides and "precision" not in self.runtime
+
+    def _count_seeds(self, paper: str, cell: TableCell) -> int | None:
+        """Return the most seeds with which an experiment is trained by default; None if there is no limit."""
+        own = self.scale.papers[paper]
+        if own.translate(cell.settings) is None:
+            return 0
+        if (shipped := self._find_shipped(paper)) and not self._is_unchanged:
+            theirs = _plan_scale(shipped)[f"{paper}_{cell.item}"].experiments
+            same = next((one for one in theirs if one.settings == cell.settings), None)
+            return None if same is None or (same.runs and same.runs == same.possible) else len(same.runs)
+        experiment = {**cell.settings, "item": cell.item}
+        return min((rule.seeds for rule in own.thinning if matches(experiment, flatten(rule.when))), default=None)
 
     def _read_claims(self, resolved: Resolved) -> list[str]:
         """Fill `claims` and return the ids of the runs that they need."""
@@ -275,7 +385,7 @@ class Plan:
         points = (own.translate(experiment) for grid in claim.experiments for experiment in expand_grid(grid))
         needs = [*claim.needs, *(Need(point) for point in points if point is not None)]
         added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
-        runs = {name: self.runs[name] for name in added}
+        runs = {name: self.possible_runs[name] for name in added}
         more_seeds = () if claim.seeds else head.more_seeds
         return Claim(key, claim, parts, runs, more_seeds, published.read_cells(claim.paper), head.seeds)
 
@@ -296,7 +406,7 @@ class Plan:
         if key not in self._ids:
             run = self._bases[paper].run(point).with_local_data()
             self._ids[key] = run.id
-            self.runs.setdefault(run.id, run)
+            self.possible_runs.setdefault(run.id, run)
         return self._ids[key]
 
     def item(self, name: str) -> Item:
@@ -349,7 +459,7 @@ class Plan:
 
     def caption(self, item: Item) -> str:
         """Return the caption of an item. It begins with the data and the networks of its runs."""
-        runs = [self.runs[name] for name in item.runs]
+        runs = [self.possible_runs[name] for name in item.runs]
         own = item.config
         if own.paper_setting:
             first = captions.compare_settings(item.paper, own.paper_setting.strip(), runs, self.scale)
@@ -390,6 +500,12 @@ class Plan:
                 "memory_mb": max((cost.memory_mb for cost in counted), default=0),
             },
         }
+
+
+@functools.cache
+def _plan_scale(shipped: str) -> dict[str, Item]:
+    """Return the items of a shipped scale, whose choice of cells and seeds the changed scale follows."""
+    return Plan(shipped).items
 
 
 PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was preloaded with it

@@ -1,39 +1,59 @@
-"""Builds an item (a figure or table): reads its runs, calls its function and writes its files."""
+"""Builds an item (a figure or table) from its recorded and shipped runs: calls its function and writes its files."""
 
 from __future__ import annotations
 
 import functools
 import io
+import os
 import pkgutil
-from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 
+from unlocked._utils.units import plural
+from unlocked.errors import DataError
 from unlocked.items import output
+from unlocked.items._copies import note_copies
 from unlocked.items.context import Context, note_of_copies, note_of_rate
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.report.sources import Sources
+from unlocked.report.sources import load_existing_records as load_existing_records
 from unlocked.settings import flatten
-from unlocked.store import integrity, record
 
 
-def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:
-    """Load the records of the runs with these ids. Runs without a readable record are left out."""
-    return list(record.load_readable(integrity.folder_of(results, plan.runs[name]) for name in names))
+class _MissingRuns(DataError):
+    """An item cannot be drawn from the runs that there are."""
 
 
 def context_of(item: Item, plan: Plan, results: Path) -> Context:
-    """Load an item's runs and return the context for its function.
+    """Load an item's recorded or shipped runs and return the context for its function."""
+    return _gather_context(item, Sources(plan, results, Path(os.devnull)))
 
-    Every run needs a record, except for items about claims: claims without records are shown as not run.
+
+def _gather_context(item: Item, sources: Sources) -> Context:
+    """Return the context for an item's function, from all that is known of its runs.
+
+    The papers' tables and figures and the claims say what was not run; our other items need all their runs.
     """
-    if item.paper == CLAIMS:
-        records = load_existing_records(item.runs, plan, results)
-    else:
-        records = [record.load(integrity.folder_of(results, plan.runs[name])) for name in item.runs]
-    return context(item, plan, record.to_frames(records))
+    plan = sources.plan
+    wanted = [name for name in item.possible_runs if name in plan.runs]
+    needs_histories = not item.cells or bool(item.curves) or any(cell.metric != "accuracy" for cell in item.cells)
+    frames, others = sources._gather(wanted, needs_histories)
+    missing = [name for name in wanted if name not in frames.runs.index and name not in others]
+    is_empty = bool(item.curves) and frames.runs.empty
+    if is_empty or (missing and not (item.experiments or item.paper == CLAIMS)):
+        lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
+        raise _MissingRuns(f"{lacks}: {sources.command(item.name)}" + f" cells={item.name}" * (not wanted))
+    if needs_histories and missing and (lost := sources.shipped_table.index.intersection(missing).tolist()):
+        lacks = f"{len(lost)} of its {plural(len(wanted), 'run')} were shipped without their histories"
+        raise _MissingRuns(f"{lacks}: {sources.command(item.name)}")
+    shown = item.showing(frames.runs.index) if item.experiments else item
+    known = context(shown, plan, frames)
+    caption = known.caption + note_copies(frames.runs, others)
+    return replace(known, caption=caption, planned=len(shown.runs or item.possible_runs))
 
 
 def context(item: Item, plan: Plan, frames: Frames) -> Context:
@@ -69,7 +89,7 @@ def describe_rates(paper: str, plan: Plan) -> str:
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item, write its files to `figures/<scale>/<paper>/` and return their paths."""
-    known = context_of(item, plan, results)
+    known = _gather_context(item, Sources(plan, results, figures))
     return output.save(draw_item(item, known), item.stem(figures, plan.scale.name), known)
 
 

@@ -2,8 +2,7 @@
 
 Runs are read from `runs.zip`, which contains their histories. If runs are missing there, a figure is drawn from its CSV
 file, and a table keeps its cells. Style, titles and captions are then those of the current version, but all numbers are
-the shipped ones, except for a claim that lacked runs and now has the histories of all: it is judged again. A paper's
-own table or figure shows those of its experiments that were run.
+the shipped ones, except for a claim that lacked runs and now has the histories of all: it is judged again.
 """
 
 from __future__ import annotations
@@ -23,49 +22,46 @@ from unlocked.items import output
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
+from unlocked.planning._shipped import TABLE
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report import build as builds
 from unlocked.report.sources import FIGURES, Sources
-from unlocked.store import archive
+from unlocked.store._inventory import list_recorded
 from unlocked.store.record import Record, to_frames
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item from shipped results; returns the paths of its files. Raises `DataError` if it was not shipped."""
-    sources = Sources(plan, results, FIGURES)
-    records = known_runs(item, sources)
+    has_table = (figures / plan.scale.name / TABLE).is_file()
+    sources = Sources(plan, results, figures if has_table else FIGURES)
+    stem = item.stem(Path(), plan.scale.name)
+    try:
+        context = builds._gather_context(item, sources)
+    except builds._MissingRuns as missing:
+        if not (path := FIGURES / stem.with_suffix(".csv")).is_file():
+            shipped = DataError(f"{path}: {item.name} was not shipped; without reuse=shipped its runs are trained")
+            raise shipped if plan.only_shipped else missing from None
+        if not list_recorded(plan, results).isdisjoint(item.possible_runs):
+            say(f"{item.name} keeps its shipped numbers, because {missing}")
+        return _draw_numbers(item, Sources(plan, results, FIGURES), path, figures)
+    return output.save(builds.draw_item(item, context), figures / stem, context)
+
+
+def _draw_numbers(item: Item, sources: Sources, path: Path, figures: Path) -> list[Path]:
+    """Build an item from its shipped CSV file."""
     stem = item.stem(Path(), sources.plan.scale.name)
-    finished = sources.runs.runs.index.intersection(item.runs)
-    if item.config.experiments and not (item.cells or item.config.needs) and 0 < len(records) == len(finished):
-        item = _limit_to(item, records, plan)
-    wanted = finished if item.paper == CLAIMS else item.runs  # claims can be judged by some of their runs
-    if len(records) == len(wanted) and (records or not item.runs):
-        context = builds.context(item, sources.plan, to_frames(records))
-        made = builds.draw_item(item, context)
-    elif item.cells and not item.config.needs:  # final accuracies are in the table of runs; other cells say "not run"
-        trained = replace(item, runs=tuple(finished) or item.runs)  # the caption names only the settings of these
-        context = builds.context(trained, sources.plan, runs_without_histories(item, sources))
-        context = replace(context, planned=len(item.runs))
-        made = builds.draw_item(item, context)
-    elif (path := sources.found(stem.with_suffix(".csv"))).is_file():
-        refuse_others(item, sources)
-        context = builds.context(item, sources.plan, runs_without_histories(item, sources))
-        numbers = output.read_numbers(path)
-        if item.paper == CLAIMS:
-            numbers = _judge_completed(numbers, records, context)
-        try:
-            made = from_files(item, replace(context, numbers=numbers), path)
-        except KeyError as error:
-            return as_shipped(stem, item, figures, str(error))
-    else:
-        raise DataError(f"{path}: {item.name} was not shipped; without reuse=shipped its runs are trained")
+    if item.curves and not sources.plan.overrides:
+        item = item.showing(sources.shipped_table.index)
+    refuse_others(item, sources)
+    context = builds.context(item, sources.plan, runs_without_histories(item, sources))
+    numbers = output.read_numbers(path)
+    if item.paper == CLAIMS:
+        numbers = _judge_completed(numbers, known_runs(item, sources), context)
+    try:
+        made = from_files(item, replace(context, numbers=numbers), path)
+    except KeyError as error:
+        return as_shipped(stem, item, figures, str(error))
     return output.save(made, figures / stem, context)
-
-
-def _limit_to(item: Item, records: list[Record], plan: Plan) -> Item:
-    """Return an item with only the runs of these records. Its caption counts the experiments that are missing."""
-    missing = {plan.runs[name].group for name in item.runs} - {one.run.group for one in records}
-    return replace(item, runs=tuple(one.run_id for one in records), left_out=item.left_out + len(missing))
 
 
 def _judge_completed(shipped: pd.DataFrame, records: list[Record], context: Context) -> pd.DataFrame:
@@ -97,18 +93,12 @@ def refuse_others(item: Item, sources: Sources) -> None:
 
 def known_runs(item: Item, sources: Sources) -> list[Record]:
     """Return those of the item's runs, in its order, that are recorded here or were shipped with their histories."""
-    runs = {name: sources.plan.runs[name] for name in item.runs}
-    found = {one.run_id: one for one in builds.load_existing_records(runs, sources.plan, sources.results)}
-    missing = {name: run for name, run in runs.items() if name not in found}
-    found |= {one.run_id: one for one in archive.read_records(sources.shipped_runs, sources.results, missing)}
-    return [found[name] for name in runs if name in found]
+    return sources._load_records(item.runs)
 
 
 def runs_without_histories(item: Item, sources: Sources) -> Frames:
     """Return the item's runs from the table of runs, with their settings and without histories."""
-    runs = sources.runs.runs.filter(item.runs, axis="index") if item.cells else sources.runs_of(item)
-    known = sources.settings_of(runs.index)
-    return Frames(runs.join(known[[name for name in known if name not in runs]]), sources.runs.history.head(0))
+    return Frames(sources._with_settings(sources.runs_of(item)), sources.runs.history.head(0))
 
 
 def from_files(item: Item, context: Context, path: Path) -> output.Figure | Table:

@@ -22,7 +22,7 @@ from unlocked._utils.units import plural
 from unlocked.analysis.inference import FEWEST, summarise
 from unlocked.errors import DataError
 from unlocked.papers.run import Run
-from unlocked.planning import migrations
+from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 from unlocked.store import archive
@@ -98,8 +98,11 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     plan = sources.plan
     if not path.is_file():
         raise DataError(f"{path}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
-    made = archive.restore_records(path, sources.results, plan.runs)
-    return f"{plural(len(made), 'run')} of {path} restored in {sources.results}"
+    packed = {line["summary"]["run_id"]: config.run_from(line["settings"]) for line, _ in archive.read(path)}
+    made = archive.restore_records(path, sources.results, packed)
+    others = sum(name not in plan.possible_runs for name in made)
+    apart = f"; tables show {others} of them only with the --scale and --set of their training" * bool(others)
+    return f"{plural(len(made), 'run')} of {path} restored in {sources.results}{apart}"
 
 
 def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> str:

@@ -10,7 +10,7 @@ import hashlib
 import io
 import json
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -20,15 +20,17 @@ import pandas as pd
 
 from unlocked._utils import csv_reader, paths
 from unlocked.errors import DataError, named
+from unlocked.items._copies import find_other_copies, name_copies
 from unlocked.items.context import facts
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
+from unlocked.planning import _shipped
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.report.build import load_existing_records
 from unlocked.settings import flatten
-from unlocked.store import archive, migrations, record
+from unlocked.store import archive, integrity, migrations, record
+from unlocked.store._inventory import list_recorded
 from unlocked.vision.data import DATASETS
 
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
@@ -134,13 +136,22 @@ def summary_of(name: str, row: dict[str, Any]) -> dict[str, Any]:
     return {"run_id": name, "status": row["status"], "metrics": metrics, "provenance": {"commit": commit}}
 
 
+def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:
+    """Load the records of the runs with these ids. Runs without a readable record are left out."""
+    return list(record.load_readable(integrity.folder_of(results, plan.possible_runs[name]) for name in names))
+
+
 @dataclass(frozen=True)
 class Sources:
-    """The folders that reports read, and the plan that says which runs and items there should be."""
+    """The folders that reports read, and the plan, to which the cells that were trained beyond it are added."""
 
     plan: Plan
     results: Path
     figures: Path
+
+    def __post_init__(self) -> None:
+        there = list_recorded(self.plan, self.results).union(_shipped.read_seconds(self.table_of_runs))
+        object.__setattr__(self, "plan", self.plan.including(there))
 
     def found(self, path: str | Path) -> Path:
         """Return the path of a file in the folder of figures.
@@ -176,11 +187,36 @@ class Sources:
         return read_stored_runs(self.table_of_runs)
 
     def runs_of(self, item: Item) -> pd.DataFrame:
-        """Return the runs that an item uses: those recorded here or, if there are none, those in the table of runs."""
+        """Return an item's runs, recorded here or in the table of runs; without any, those that the table gives it."""
         runs = self.runs.runs
-        own = runs[runs["items"].map(lambda names: item.name in names).astype(bool)]
-        here = own["origin"] == ""
-        return own[here] if here.any() else own
+        own = runs[runs.index.isin(item.runs)]
+        return own if len(own) else runs[runs["items"].map(lambda names: item.name in names).astype(bool)]
+
+    def _load_records(self, names: Sequence[str]) -> list[record.Record]:
+        """Return those of the runs, in their order, that are recorded here or were shipped with their histories."""
+        found = {one.run_id: one for one in load_existing_records(names, self.plan, self.results)}
+        missing = {name: self.plan.possible_runs[name] for name in names if name not in found}
+        found |= {one.run_id: one for one in archive.read_records(self.shipped_runs, self.results, missing)}
+        return [found[name] for name in names if name in found]
+
+    def _gather(self, names: Sequence[str], only_histories: bool = True) -> tuple[Frames, pd.Series]:
+        """Return what is known of some runs, and those that were left out of it by `find_other_copies`."""
+        records = self._load_records(names)
+        frames = record.to_frames(records)
+        if not only_histories and (rest := [name for name in names if name not in frames.runs.index]):
+            rows = self._with_settings(self.shipped_table.filter(rest, axis="index"))
+            runs = pd.concat([part for part in (frames.runs, rows) if len(part)] or [frames.runs])
+            frames = Frames(runs.filter(names, axis="index"), frames.history)
+        if (mixed := name_copies(frames.runs)).empty:
+            return frames, mixed
+        groups = pd.Series({name: self.plan.possible_runs[name].group for name in mixed.index})
+        others = find_other_copies(frames.runs, groups, {one.run_id for one in records if one.folder.is_dir()})
+        return frames.where(~frames.runs.index.isin(others.index)), others
+
+    def _with_settings(self, rows: pd.DataFrame) -> pd.DataFrame:
+        """Return rows of the table of runs with the settings of their runs."""
+        known = self.settings_of(rows.index)
+        return rows.join(known[[name for name in known if name not in rows]])
 
     def settings_of(self, names: Iterable[str]) -> pd.DataFrame:
         """Return the settings of runs, as far as they are planned: a row per run, a column per dotted name."""
@@ -202,7 +238,7 @@ class Sources:
 
     @property
     def table_of_runs(self) -> Path:
-        return self.found(f"{self.plan.scale.name}/runs.csv")
+        return _shipped.find_table(self.figures, self.plan.scale)
 
     @property
     def shipped_runs(self) -> Path:

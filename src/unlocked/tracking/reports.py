@@ -22,6 +22,7 @@ from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis import claims
 from unlocked.analysis.printed import SUPPORTED
 from unlocked.errors import DataError, SettingError
+from unlocked.items._copies import note_copies
 from unlocked.items.output import write_text
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
@@ -79,12 +80,12 @@ def logged(runs: Iterable[Record]) -> set[str]:
 def panels(item: Item, sources: Sources, groups: int) -> list[Any]:
     """Return one panel for each metric of an item, with mean and range over seeds for every group of runs.
 
-    Panels that would be empty are left out. If all runs are complete, such a metric raises `SettingError`.
+    Panels that would be empty are left out. If no run or curve is missing, such a metric raises `SettingError`.
     """
     runs = runs_of(item, sources)
     over_time = logged(runs)
     final = over_time.union(*(one.summary["metrics"] for one in runs))
-    complete = sum(not one.history.empty for one in runs) == len(item.runs)
+    complete = not item.left_out and sum(not one.history.empty for one in runs) == len(item.runs)
     drawn: list[Any] = []
     for kind, metric in ((kind, metric) for kind, own in item.config.panels.items() for metric in own):
         if metric in (final if kind == "final" else over_time):
@@ -148,6 +149,8 @@ def caveats(item: Item, sources: Sources) -> list[str]:
     ]
     if lost := len(runs_of(item, sources, diverged=True)):
         said.append(f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status.")
+    if note := note_copies(sources._with_settings(sources.runs_of(item))):
+        said.append(f"{note.strip()} Unlike our tables and figures, W&B's means over seeds do not keep them apart.")
     return said
 
 

@@ -18,13 +18,14 @@ from typing import Any
 from unlocked._utils.console import say
 from unlocked._utils.paths import PROGRAM
 from unlocked._utils.units import human_time, plural
+from unlocked.planning.plan import Plan
+from unlocked.store._inventory import STARTING as STARTING
 from unlocked.workflow.scheduling import Call
 from unlocked.workflow.terminal import STATUS
 
 EVERY = 30.0  # least seconds between two lines of a log; later a tenth of the time so far, so that days take few lines
 TICK = 1.0  # seconds between two looks at the jobs
 DRAWING = 1.0  # estimated core seconds for a figure or table
-STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
 MEMORY = 120.0  # least seconds over which the speed is measured
 LOGGED = re.compile(rb"^\S+ (\d+)/(\d+) ", re.MULTILINE)  # a line that `tracking.Recorder` prints after an evaluation
 TAIL = 4000  # bytes at the end of a log that are searched for the last evaluation
@@ -74,7 +75,7 @@ class Progress:
         self._drawings = [job for job in jobs if job.rule.name in call.plan.items]
         self.items = len(self._drawings)
         self.estimates = {name: run.estimate().seconds + STARTING for name, run in self.runs.items()}
-        self.at_once = _count_at_once(call)
+        self.at_once = _count_at_once(call.plan, call.workflow, call.workflow.local_exec)
         self._busy = min(self.at_once, len(self.estimates) or self.items or 1)  # jobs that share the observed speed
         self.speed = Speed(self._busy, max(self.estimates.values(), default=0.0))
         self.took: dict[str, float] = {}  # the runs that are done, with the seconds after which they were seen to be
@@ -190,6 +191,11 @@ class Progress:
         ]
         return "; ".join(filter(None, parts))
 
+    def _list_held_back(self) -> list[str]:
+        """Return the papers' tables and figures that were not built because a job before them failed."""
+        waiting = (job for job in self._drawings if not self.call.workflow.dag.finished(job) and job not in self.failed)
+        return [job.rule.name for job in waiting if self.failed and self.call.plan.items[job.rule.name].experiments]
+
     @property
     def drawn(self) -> int:
         """The number of figures and tables that this call has built."""
@@ -227,15 +233,15 @@ class Progress:
         return sum(self.estimates[name] * part for name, part in parts.items()) + DRAWING * self.drawn
 
 
-def _count_at_once(call: Call) -> int:
+def _count_at_once(plan: Plan, workflow: Any, is_local: bool) -> int:
     """Return how many trainings run at the same time: as many as there are cores for, or GPUs on this machine."""
-    workflow = call.workflow
-    runtime = call.plan.runtime
-    if not workflow.local_exec:
-        return max(1, int(workflow.nodes or workflow.cores))
-    limits = [int(workflow.cores) // int(runtime.get("threads", 1))]
-    if runtime.get("device", "cpu") != "cpu" and "gpu" in workflow.global_resources:
-        gpus = workflow.global_resources["gpu"]
+    runtime = plan.runtime
+    cores = workflow.resource_settings.cores or 1
+    if not is_local:
+        return max(1, int(workflow.nodes or cores))
+    limits = [int(cores) // int(runtime.get("threads", 1))]
+    if runtime.get("device", "cpu") != "cpu":
+        gpus = workflow.global_resources["gpu"] if "gpu" in workflow.global_resources else 1  # noqa: SIM401 - no dict
         limits.append(int(getattr(gpus, "value", gpus)))
     return max(1, min(limits))
 
@@ -252,8 +258,11 @@ def what_to_open(call: Call, figures: Path) -> str:
     items = call.plan.items
     if "report" in targets:
         return f"open {call.results / scale / 'report.html'}"
+    if call.choice and not targets:
+        targets = [name for name in call.choice.items if items[name].config.label]
     if 0 < len(targets) <= OPENED and all(target in items for target in targets):
         endings = {"figure": "pdf", "table": "md"}
         files = (f"{items[t].stem(figures, scale)}.{endings[items[t].config.kind]}" for t in targets)
         return f"open {' '.join(files)}"
-    return f"tables and figures are in {figures / scale}; `{PROGRAM} report` makes one page of all"
+    options = f" --scale {scale}" * bool(call.choice)  # the target of this name would train all other runs
+    return f"tables and figures are in {figures / scale}; `{PROGRAM} report{options}` makes one page of all"

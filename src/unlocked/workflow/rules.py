@@ -12,10 +12,11 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -26,12 +27,15 @@ from unlocked.errors import DataError, SettingError, StorageError, choose, stora
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config, published
+from unlocked.planning._selection import select_cells
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, estimate_job
 from unlocked.settings import Settings, build, dotted, setting
+from unlocked.store._inventory import Inventory, list_recorded
 from unlocked.store.integrity import closest_existing, refuse_impossible
 from unlocked.workflow import snakemake_patches, targets, terminal
-from unlocked.workflow.progress import Progress, what_to_open
+from unlocked.workflow._choice import Choice, Request, choose_runs
+from unlocked.workflow.progress import Progress, _count_at_once, what_to_open
 from unlocked.workflow.scheduling import Call
 
 STARTED = time.time()
@@ -63,6 +67,16 @@ class WorkflowSettings(Settings):
     log: str = setting(
         "brief", "what the terminal shows: a progress bar (brief) or all of Snakemake's log", names=("brief", "full")
     )
+    cells: str = setting(
+        "", "train only these cells, e.g. 'forward_gradient_table_8 model.width=0.5'; `unlocked cells` lists them"
+    )
+    hours: float | None = setting(
+        None, "train only what fits into this time by its estimate; the next call goes on", above=0, most=1e6
+    )
+    again: bool = setting(False, "with `cells` or `hours`: also train runs that are shipped")
+
+    def check(self) -> None:
+        self.refuse_idle("again", bool(self.cells or self.hours), "cells or hours")
 
 
 @dataclass(frozen=True)
@@ -74,31 +88,31 @@ class Setup:
     figures: Path
     wandb_upload: bool
     log: str = "brief"
+    choice: Choice | None = None  # made by `cells` and `hours`
 
     @classmethod
-    def read_or_exit(cls, values: Mapping[str, Any]) -> Setup:
-        """Create the setup from Snakemake's `config`.
+    def read_or_exit(cls, values: Mapping[str, Any], workflow: Any = None) -> Setup:
+        """Create the setup from Snakemake's `config` and its `workflow` object.
 
         If a setting or a published value is invalid, print one line and end Snakemake.
         """
         values = {key: TRUTH.get(value, value) if isinstance(value, str) else value for key, value in values.items()}
         runtime = {key: value for key, value in values.items() if key not in dotted(WorkflowSettings)}
         given = {key: value for key, value in values.items() if key not in runtime}
-        if isinstance(given.get("set", 0), str | None):  # None if `set=` has no value
-            given["set"] = [*filter(None, re.split(r"\s+(?![^\[]*\])", given["set"] or ""))]
         try:
             for key in runtime:
                 if key.partition(".")[0] in {*PAPERS, *dotted(config.ScaleHead)}:
                     raise SettingError("--config", key, f'is a setting of the scale: --config set="{key}=..."')
                 choose("--config", key, sorted(dotted(WorkflowSettings) | config.runtime_names(*PAPERS)))
-            own = build(WorkflowSettings, given)
+            own = _read_settings(given)
             for paper in PAPERS:
                 published.read_user_values(paper)
             results = Path(own.results)
             figures = Path(own.figures)
             for folder in (results, figures):
                 refuse_impossible(folder)
-            return cls(Plan(own.scale, own.set, runtime), results, figures, own.wandb_upload, own.log)
+            plan, choice = _choose(Plan(own.scale, own.set, runtime), own, workflow)
+            return cls(plan, results, figures, own.wandb_upload, own.log, choice)
         except (SettingError, DataError, StorageError) as error:
             sys.exit(f"unlocked: {error}")
 
@@ -106,10 +120,10 @@ class Setup:
         """Return this setup as options of the `unlocked` command, followed by the arguments `more`.
 
         `runtime` says whether to include the settings for how runs are executed. They are always included if only
-        shipped results are used.
+        shipped results are used, and so is the precision, on which the ids of runs depend.
         """
         all_values = runtime or self.plan.only_shipped
-        values = [f"{key}={value}" for key, value in self.plan.runtime.items() if all_values]
+        values = [f"{key}={value}" for key, value in self.plan.runtime.items() if all_values or key == "precision"]
         words = ["--scale", self.plan.scale.name, "--results", self.results]
         words += ["--set", *self.plan.overrides] if self.plan.overrides else []
         words += ["--runtime", *values] if values else []
@@ -117,7 +131,51 @@ class Setup:
 
     def call(self, workflow: Any) -> Call:
         """Return the description of this call of Snakemake, given its `workflow` object."""
-        return Call(self.plan, self.results, self.options(), workflow)
+        return Call(self.plan, self.results, self.options(), workflow, self.choice)
+
+    @property
+    def _packs_runs(self) -> bool:
+        """Whether `all` includes the table of runs, which needs some that are recorded here."""
+        return bool(self.choice.runs) if self.choice else not self.plan.only_shipped
+
+
+def _read_settings(given: dict[str, Any]) -> WorkflowSettings:
+    """Return the workflow's settings. `set` and `cells` can be one text or a list of words."""
+    if isinstance(given.get("set", 0), str | None):  # None if `set=` has no value
+        given["set"] = [*filter(None, re.split(r"\s+(?![^\[]*\])", given["set"] or ""))]
+    if isinstance(given.get("cells"), list):
+        given["cells"] = " ".join(map(str, given["cells"]))
+    if "cells" in given and not str(given["cells"] or "").strip():
+        raise SettingError("cells", "", "must name a table, a figure or a setting: `unlocked cells` lists them")
+    return build(WorkflowSettings, given)
+
+
+def _choose(plan: Plan, own: WorkflowSettings, workflow: Any) -> tuple[Plan, Choice | None]:
+    """Return the plan with the cells that are recorded or asked for, and the choice that `cells` or `hours` make."""
+    results = Path(own.results)
+    if workflow is not None and not workflow.is_main_process:  # a cluster's job, whose run the main process chose
+        return plan.including(plan.possible_runs), None
+    if not (own.cells or own.hours):
+        return plan.including(list_recorded(plan, results)), None
+    if plan.only_shipped:
+        raise SettingError("reuse", "shipped", "trains nothing: leave it out, `cells` and `hours` keep shipped runs")
+    request = Request(own.cells, own.hours, own.again)
+    if workflow is not None:  # Snakemake knows its targets and its executor only after it has read the Snakefile
+        words = sys.argv[1:]
+        if "pilot" in words:
+            raise SettingError("target", "pilot", "trains the whole sweep: leave out `cells` and `hours`")
+        named = [name for word in words for name in ([word] if word in plan.items else _list_group(plan, word))]
+        at_once = _count_at_once(plan, workflow, is_local=not targets.runs_on_cluster(words))
+        request = replace(request, at_once=at_once, targets=() if "all" in words else dict.fromkeys(named))
+    inventory = Inventory(plan, results, Path(own.figures))
+    choice = choose_runs(plan, inventory, request)
+    return plan.including({*inventory.recorded, *choice.runs}), choice
+
+
+def _list_group(plan: Plan, group: str | None) -> list[str]:
+    """Return the items of a paper, of the claims, the numbered ones (`papers`) or all, without those on request."""
+    items = plan.default_items.values()
+    return [item.name for item in items if group in (None, item.paper) or (group == "papers" and item.config.label)]
 
 
 def refuse_unknown_targets(arguments: Sequence[str], snakefile: str) -> None:
@@ -160,12 +218,32 @@ class Display:
     def report_success(self) -> None:
         """Print what was built, and what to open."""
         self._sum_up()
+        self._show_cells()
         say(what_to_open(self.call, self.setup.figures))
 
     def report_failure(self) -> None:
         """Print what was built, what failed, and why."""
         self._sum_up()
+        if self.setup.choice and self.progress and (held := self.progress._list_held_back()):
+            say("drawing them without the runs that failed")
+            self._run_command("item", *held, stdout=subprocess.DEVNULL)
+            self._show_cells()
         explain_failure(self.setup)
+
+    def _show_cells(self) -> None:
+        """Print the selected cells with our values beside the published ones, or else how many have a result."""
+        setup = self.setup
+        if setup.choice and setup.choice.cells:
+            self._run_command("cells", setup.choice.cells)
+        elif self.progress and any(setup.plan.items[job.rule.name].cells for job in self.progress._drawings):
+            inventory = Inventory(setup.plan, setup.results, setup.figures)
+            there = inventory.recorded.union(inventory.packed)
+            filled = [not there.isdisjoint(one.cell.possible) for one in select_cells(setup.plan, "")]
+            say(f"{sum(filled)} of {len(filled)} cells with a published accuracy have a result at this scale")
+
+    def _run_command(self, *words: str, stdout: int | None = None) -> None:
+        options = shlex.split(self.setup.options("--figures", self.setup.figures))
+        subprocess.run([sys.executable, "-m", "unlocked", *words, *options], stdout=stdout, check=False)
 
     def _sum_up(self) -> None:
         if self.progress is not None:
@@ -176,6 +254,7 @@ def calm_scheduler(workflow: Any) -> None:
     """Keep Snakemake's scheduler from taking the time of the trainings, see `snakemake_patches`."""
     snakemake_patches.allow_one_timer(workflow.scheduler)
     snakemake_patches.allow_signals(workflow.scheduler)
+    snakemake_patches._sample_by_priority(workflow.scheduler)
 
 
 def enter_environment(snakemake_python: str) -> None:
@@ -194,13 +273,16 @@ def files_of(setup: Setup, item: Item) -> dict[str, str]:
 
 
 def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
-    """Return the files of all items, or of one group's (a paper or the claims), without the items on request.
+    """Return the files of all items, or of one group's (a paper, `papers` or the claims), without those on request.
 
-    With `reuse=shipped`, only items with shipped files are included.
+    With `reuse=shipped`, `cells` or `hours`, only items that can be drawn are included.
     """
-    items = [item for item in setup.plan.default_items.values() if group in (None, item.paper)]
-    if setup.plan.only_shipped:  # if nothing was shipped, the job of every item reports it
-        items = [item for item in items if was_shipped(item, setup.plan.scale.name)] or items
+    plan = setup.plan
+    items = [plan.items[name] for name in _list_group(plan, group) if not setup.choice or name in setup.choice.items]
+    if plan.only_shipped:  # if there is nothing to draw, the job of every item reports it
+        recorded = list_recorded(plan, setup.results)
+        begun = {item.name for item in items if item.experiments and not recorded.isdisjoint(item.runs)}
+        items = [item for item in items if item.name in begun or was_shipped(item, plan.scale.name)] or items
     return [file for item in items for file in files_of(setup, item).values()]
 
 
@@ -278,7 +360,7 @@ def outputs(setup: Setup, item: Item, report: Callable[..., Any]) -> dict[str, A
     """Return the files of an item by suffix. The one for Snakemake's report is wrapped in its function `report`."""
     files = files_of(setup, item)
     kind = item.config.kind
-    if setup.plan.only_shipped:  # items are drawn from their own old files, which Snakemake must not delete first
+    if setup.plan.only_shipped or setup.choice:  # items may be drawn from their old files, which must not be deleted
         from snakemake.ioflags import update
 
         files = {suffix: update(path) for suffix, path in files.items()}

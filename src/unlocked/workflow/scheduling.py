@@ -7,6 +7,7 @@ start of Snakemake, so it must not import torch or pandas.
 
 from __future__ import annotations
 
+import atexit
 import functools
 import math
 import os
@@ -14,12 +15,14 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
+from unlocked._utils.console import say
 from unlocked.errors import choose
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Item, Plan
 from unlocked.store import integrity
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.workflow import fork_server
+from unlocked.workflow._choice import Choice
 
 AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
 EVERY = "*"  # value of that variable for all runs
@@ -39,10 +42,12 @@ class Call:
     """One call of Snakemake: which runs and items it makes again, and how its training jobs run.
 
     `workflow` is Snakemake's object of this name, `options` are the command-line options of all training jobs.
+    With a `choice`, only its runs are trained.
     """
 
-    def __init__(self, plan: Plan, results: Path, options: str, workflow: Any) -> None:
+    def __init__(self, plan: Plan, results: Path, options: str, workflow: Any, choice: Choice | None = None) -> None:
         self.plan = plan
+        self.choice = choice
         self.results = results
         self.options = options
         self.workflow = workflow
@@ -54,6 +59,7 @@ class Call:
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), plan.runs[name]))
         self.listen = functools.cache(lambda: fork_server.listen(plan))
         self.start_early = functools.cache(self._start_early)
+        self._tell_choice = functools.cache(self._print_choice)
         self.forced = functools.cache(self._forced)
         if not workflow.is_main_process:  # in a cluster job, whose runs share one preloaded process
             self.listen()
@@ -97,13 +103,17 @@ class Call:
         """Return the function by which Snakemake gets an item's input files: the records that the item reads.
 
         The function also marks the item to be drawn again if a record is missing, invalid or newer than the item's
-        `files`. With `reuse=shipped`, every item is drawn again and needs no records.
+        `files`. With `reuse=shipped`, every item is drawn again and needs no records; with a choice, only the chosen.
         """
 
         def needs(_: object) -> list[str]:
             if self.plan.only_shipped:
                 self._make_again(files)
                 return []
+            if self.choice:
+                self._tell_choice()
+                self._make_again(files)
+                return self.summaries(name for name in item.runs if name in self.choice.runs)
             read = self.summaries(item.runs)
             if self.workflow.is_main_process and (
                 not all(map(self.is_valid, item.runs)) or is_newer_than_items(read, files)
@@ -112,6 +122,41 @@ class Call:
             return read
 
         return needs
+
+    def _print_choice(self) -> None:
+        """Sum up the choice. A dry run lists its runs, too, below Snakemake's own output."""
+        assert self.choice is not None
+        if self.workflow.dryrun:
+            atexit.register(print, *filter(None, self.choice.runs.values()), *self.choice.notes, sep="\n")
+        else:
+            for line in self.choice.notes:
+                say(line)
+
+    def _list_chosen(self) -> list[str]:
+        """Return the records that a choice asks for, also for items that cannot be drawn yet."""
+        if not self.choice:
+            return []
+        self._tell_choice()
+        return self.summaries(self.choice.runs)
+
+    @functools.cached_property
+    def _priorities(self) -> dict[str, int]:
+        """The priority of each item and run.
+
+        The papers' items come before ours. Among both, drawing comes before training, the cheapest item is trained
+        first, and of an item's runs the longest. The runs of a choice keep its order.
+        """
+        seconds = {name: run.estimate().seconds for name, run in self.plan.runs.items()}
+        items = sorted(self.plan.items.values(), key=lambda item: sum(map(seconds.__getitem__, item.runs)))
+        order = [*self.plan.items, *self.choice.runs] if self.choice else []
+        for group in ([item for item in items if item.config.label], items):
+            order += [item.name for item in group]
+            order += [name for item in group for name in sorted(item.runs, key=seconds.__getitem__, reverse=True)]
+        return {name: place for place, name in enumerate(reversed([*order, *seconds]))}
+
+    def _prioritise(self, name: str) -> Callable[[Any], int]:
+        """Return the function by which Snakemake gets an item's priority."""
+        return lambda wildcards: self._priorities[name]
 
     def _make_again(self, files: Iterable[str]) -> None:
         """Mark existing files to be made again, as `--forcerun` does."""

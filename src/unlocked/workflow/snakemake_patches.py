@@ -1,4 +1,4 @@
-"""Keeps Snakemake's scheduler from spinning (snakemake#3744), and from hanging when it is asked to stop.
+"""Keeps Snakemake's scheduler from spinning (snakemake#3744), from hanging at a stop, and from ignoring priorities.
 
 While a limit on the rate of jobs is set, as it is by default, the scheduler starts a timer after every pass, and each
 timer causes another pass. So every finished job adds a chain of passes that never ends. One timer at a time is enough
@@ -7,6 +7,7 @@ to notice that the limit allows jobs again, and the limit itself stays as it is.
 
 from __future__ import annotations
 
+import heapq
 import threading
 from typing import Any
 
@@ -40,3 +41,14 @@ def allow_signals(scheduler: Any) -> None:
     """
     if hasattr(scheduler, "_lock"):
         scheduler._lock = threading.RLock()
+
+
+def _sample_by_priority(scheduler: Any) -> None:
+    """Let `--scheduler-subsample` consider the jobs with the highest priority instead of random ones."""
+    kind: Any = type(scheduler)
+    if getattr(scheduler, "subsample", None) and isinstance(getattr(kind, "open_jobs", None), property):
+
+        def list_first(self: Any) -> list[Any]:
+            return heapq.nlargest(self.subsample, kind.open_jobs.fget(self), key=lambda job: job.priority)
+
+        scheduler.__class__ = type(kind.__name__, (kind,), {"open_jobs": property(list_first)})

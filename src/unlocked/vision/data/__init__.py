@@ -68,6 +68,17 @@ def there(name: str, root: str) -> Description:
     return about
 
 
+def _needs_fetching_by_hand(name: str, root: str) -> bool:
+    """Return whether a data set is neither below `root` nor one that `load` downloads."""
+    if name not in ("tiny_imagenet", "imagenet32", "imagenet"):
+        return False
+    about = DATASETS[name]
+    folder = Path(root).expanduser()
+    with contextlib.suppress(DataError), reached():  # `load` will report the error
+        return not (_find(about, folder) or about.archived(folder))
+    return False
+
+
 @reached()
 def source(name: str, root: str | Path) -> str:
     """Return one line that says where a data set was found. Raises `DataError` if it is missing.

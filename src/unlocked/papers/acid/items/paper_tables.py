@@ -172,7 +172,7 @@ def _tabulate_accuracies(context: Context, name_row: Callable[[Row], str]) -> Ta
     numbers["mean"] = numbers["ours"] / 100
     numbers["deviation"] = numbers["ours_deviation"].fillna(0.0).where(numbers["runs"] > 0) / 100
     frames = context.frames.assign(row=[name_row(run) for run in context.frames.runs.to_dict("records")])
-    notes = [context.learning_rates(frames, "row")]
+    notes = [context.learning_rates(frames, "row")] if len(frames.runs) else []
     return _tabulate_all_runs(
         context, numbers, lambda cell: [(name_row(cell), f"n = {cell['workers']}")], "test accuracy (%)", notes
     )
@@ -211,8 +211,11 @@ def table_6(context: Context) -> Table:
     def format_statistic(cell: Row) -> str:
         return format_ours(cell, ".2f" if cell["metric"] == "minutes" else ".0f")
 
-    clock = cluster.describe_clock(cluster.read_clock(frames.runs.iloc[0].to_dict()))
-    notes = [f"{clock} The all-reduce does not overlap with gradients.", *_describe_ratios(numbers)]
+    clocks = [cluster.describe_clock(cluster.read_clock(run)) for run in frames.runs.head(1).to_dict("records")]
+    notes = [
+        *(f"{clock} The all-reduce does not overlap with gradients." for clock in clocks),
+        *_describe_ratios(numbers),
+    ]
     return _tabulate_all_runs(context, numbers, place, f"n = {workers}", notes, format_statistic)
 
 

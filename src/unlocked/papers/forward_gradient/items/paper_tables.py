@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pandas as pd
 
-from unlocked._utils.units import format_fraction
+from unlocked._utils.units import format_fraction, join_words
 from unlocked.forward_gradient.method import Method
 from unlocked.items.comparison import compare_cells, look_up_setting, tabulate_cells
 from unlocked.items.context import Context
@@ -37,9 +37,7 @@ def table_1(_: Context) -> Table:
 
 
 def _data(cell: Row) -> str:
-    """Name the paper's data set, and ours if another one stands for it."""
-    is_other = pd.notna(cell["our_data"]) and cell["our_data"] != cell["data.name"]
-    return DATASETS[cell["data.name"]].title + (f" (ours: {DATASETS[cell['our_data']].title})" if is_other else "")
+    return DATASETS[cell["data.name"]].title
 
 
 def _blocks(cell: Row) -> str:
@@ -82,8 +80,21 @@ def _tabulate(context: Context, rows: Sequence[Label], columns: Sequence[Label],
         cells = [{**cell, "space": space} for space in SPACES] if spans_both else [cell]
         return [(name(cell, rows), name(one, columns)) for one in cells]
 
-    notes = (*notes, *_describe_runs(context))
-    return tabulate_cells(context, _compare(context), place, corner="test accuracy (%)", notes=notes)
+    numbers = _compare(context)
+    notes = (*notes, *_describe_stand_ins(context, numbers), *_describe_runs(context))
+    return tabulate_cells(context, numbers, place, corner="test accuracy (%)", notes=notes)
+
+
+def _describe_stand_ins(context: Context, numbers: pd.DataFrame) -> list[str]:
+    """Return a note on which of our data stand for the paper's, and which data sets share their runs."""
+    others = numbers[numbers["our_data"].notna() & (numbers["our_data"] != numbers["data.name"])]
+    sentences = [
+        f"Our values for {join_words(DATASETS[name].title for name in theirs)} are from {DATASETS[ours].title}."
+        for ours, theirs in others.groupby("our_data", sort=False)["data.name"].unique().items()
+    ]
+    trained = [cell.runs for cell in context.cells if cell.runs]
+    sentences += ["Cells that differ only in the data set show the same runs."] * (len({*trained}) < len(trained))
+    return [" ".join(sentences)] if sentences else []
 
 
 def _compare(context: Context) -> pd.DataFrame:

@@ -1,0 +1,66 @@
+"""Tells apart runs on different copies of one data set, such as CIFAR-10 and JPEG copies of it."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+import pandas as pd
+
+from unlocked._utils.units import plural
+from unlocked.vision.data import DATASETS
+
+MARK = "†"
+NAMED = 3  # most runs that a sentence names
+_READING = ["data.name", "data_copies", "data.size", "data.train_limit", "data.test_limit"]  # decide the checksum
+
+
+def name_copies(runs: pd.DataFrame) -> pd.Series:
+    """Return the name of each run's copy, for the runs whose data set occurs in several copies."""
+    known = runs.reindex(columns=[*_READING, "data_checksum"]).dropna(subset="data.name").astype(object)
+    known = known.where(known.notna(), "")
+    is_ambiguous = known.groupby(_READING, sort=False)["data_checksum"].transform("nunique") > 1
+    rows = zip(known["data.name"], known["data_copies"], known["data_checksum"], is_ambiguous, strict=True)
+    names = [
+        f"{DATASETS[name].title if name in DATASETS else name}, {copies or 'original'}" + f" {digest[:8]}" * ambiguous
+        for name, copies, digest, ambiguous in rows
+    ]
+    labels = pd.Series(names, known.index, dtype=object)
+    return labels[labels.groupby(known["data.name"]).transform("nunique") > 1]
+
+
+def find_other_copies(runs: pd.DataFrame, groups: pd.Series, own: Container[str]) -> pd.Series:
+    """Return the runs to leave out, with the names of their copies, so that all runs of a group have the same images.
+
+    A group keeps the copy of most of its `own` runs or, without any, of most of its runs.
+    """
+    names = name_copies(runs)
+    others = []
+    for _, group in names.groupby(groups[names.index]):
+        deciding = group[[name for name in group.index if name in own] or group.index]
+        others += [*group.index[group != deciding.mode()[0]]]
+    return names[others]
+
+
+def mark_copies(runs: pd.DataFrame) -> dict[str, str]:
+    """Return a mark for each copy of a data set but the one that most runs have, by the name of the copy."""
+    names = name_copies(runs)
+    by_data = names.groupby(runs.loc[names.index, "data.name"]) if len(names) else ()
+    rare = [name for _, own in by_data for name in own.value_counts().index[1:]]
+    return {name: MARK * count for count, name in enumerate(rare, 1)}
+
+
+def note_copies(runs: pd.DataFrame, left_out: pd.Series | None = None) -> str:
+    """Return sentences on the different copies among runs, and on those `left_out`; empty if there is one copy."""
+    sentences = {
+        "Results on different copies of the data stand side by side": name_copies(runs),
+        "Left out, because the other seeds have another copy": () if left_out is None else left_out,
+    }
+    return "".join(f" {start}: {_describe_copies(names)}." for start, names in sentences.items() if len(names))
+
+
+def _describe_copies(names: pd.Series) -> str:
+    """Return copies with their runs, or with the number of these: `CIFAR-10, JPEG copies (12 runs); …`."""
+    runs = {name: own.index for name, own in names.groupby(names, sort=False)}
+    return "; ".join(
+        f"{name} ({', '.join(own) if len(own) <= NAMED else plural(len(own), 'run')})" for name, own in runs.items()
+    )

@@ -1,0 +1,110 @@
+"""Selects cells and curves of the papers by what they are: `forward_gradient_table_8 model.width=0.5 guess=local`.
+
+A word names a table, a figure or a paper, or gives a setting of the paper's experiment; commas separate alternatives.
+`published` selects by the printed value, and `seed` says which runs of the cells are meant.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from unlocked.errors import SettingError, choose
+from unlocked.items.cell import TableCell, matches
+from unlocked.papers import PAPERS
+from unlocked.planning.plan import Item, Plan
+from unlocked.planning.published import _parse_setting
+
+
+@dataclass(frozen=True)
+class Selected:
+    """A cell or curve, the item that shows it, and the runs that are asked for."""
+
+    item: Item
+    cell: TableCell
+    runs: tuple[str, ...]
+
+    @property
+    def words(self) -> str:
+        """A selection of this experiment: its item, and the settings in which the item's experiments differ."""
+        others = [other.settings for other in self.item.experiments]
+        own = {key: value for key, value in self.cell.settings.items() if any(one.get(key) != value for one in others)}
+        for other in (one for one in others if matches(one, own)):
+            own = own | {key: None for key in other if key not in self.cell.settings}
+        return _format_words([self.item.name], {key: [value] for key, value in own.items()})
+
+
+def select_cells(plan: Plan, text: str, any_seed: bool = False) -> list[Selected]:
+    """Return the cells that a text selects, and the curves of the figures that it names.
+
+    Unless it gives seeds, a cell has the runs that the scale gives it, or one if the scale leaves it out; with
+    `any_seed`, it has one for each of the scale's seeds. Raises `SettingError` if nothing is selected.
+    """
+    names, wanted = _parse_words(text)
+    seeds = wanted.pop("seed", None)
+    found = _filter_cells(_list_candidates(plan, names), names, wanted)
+    if seeds is None:
+        return [Selected(i, cell, cell.possible if any_seed else cell.runs or cell.possible[:1]) for i, cell in found]
+    seed_of = {name: plan.possible_runs[name].seed for _, cell in found for name in cell.possible}
+    for seed in seeds:
+        if seed not in (known := sorted({*seed_of.values()})):
+            more = "" if seed in plan.scale.seeds else "; the scale's setting `seeds` adds others"
+            raise SettingError("seed", seed, f"these cells have the seeds {known}{more}")
+    return [Selected(i, cell, tuple(name for name in cell.possible if seed_of[name] in seeds)) for i, cell in found]
+
+
+def _parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
+    """Return the names in a selection, and the alternatives for each of its settings."""
+    names = []
+    wanted: dict[str, list[Any]] = {}
+    for word in re.sub(r"\s*([=,])\s*", r"\1", re.sub(r"""[\[\]"']""", "", text)).split():
+        key, is_setting, values = word.partition("=")
+        if is_setting:
+            parsed = [None if value == "null" else _parse_setting(value) for value in values.lower().split(",")]
+            wanted.setdefault(key, []).extend(parsed)
+        else:
+            names += filter(None, word.split(","))
+    return names, wanted
+
+
+def _format_value(value: Any) -> str:
+    return "null" if value is None else str(value).lower()
+
+
+def _format_words(names: Iterable[str], wanted: Mapping[str, Sequence[Any]]) -> str:
+    return " ".join([*names, *(f"{key}={','.join(map(_format_value, values))}" for key, values in wanted.items())])
+
+
+def _list_candidates(plan: Plan, names: Sequence[str]) -> list[tuple[Item, TableCell]]:
+    """Return the cells and curves of the named items, and the tables' accuracies of the named papers or of all."""
+    items = {name: item for name, item in plan.items.items() if item.config.label and item.experiments}
+    for name in names:
+        if name in plan.items and name not in items:
+            raise SettingError("cells", name, "has no published cells or trained curves: build it as a target")
+        choose("cells", name, [*PAPERS, *items])
+    found = []
+    for item in items.values():
+        if item.name in names:
+            found += [(item, cell) for cell in item.experiments]
+        elif item.paper in (names or PAPERS) and item.config.kind == "table":
+            found += [(item, cell) for cell in item.cells if cell.metric == "accuracy"]
+    return found
+
+
+def _filter_cells(
+    candidates: Sequence[tuple[Item, TableCell]], names: Sequence[str], wanted: Mapping[str, list[Any]]
+) -> list[tuple[Item, TableCell]]:
+    """Return the candidates with the wanted settings, or raise `SettingError` with the nearest selection."""
+    described = [{**cell.settings, "published": _parse_setting(cell.value or "none")} for _, cell in candidates]
+    for key, values in wanted.items():
+        choose("cells: setting", key, [*dict.fromkeys(name for one in described for name in one), "seed"])
+        known = dict.fromkeys(_format_value(one.get(key)) for one in described)
+        for value in values:
+            choose(f"cells: {key}", _format_value(value), known)
+    if found := [pair for pair, one in zip(candidates, described, strict=True) if matches(one, wanted)]:
+        return found
+    nearest = max(described, key=lambda one: sum(one.get(key) in values for key, values in wanted.items()))
+    instead = _format_words(names, {key: [nearest[key]] for key in wanted if key in nearest})
+    raise SettingError("cells", _format_words(names, wanted), f"matches no cell; the nearest is {instead!r}")

@@ -1,0 +1,29 @@
+"""Finds a scale's table of runs, and reads what planning needs of it without pandas."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping
+from pathlib import Path
+
+from unlocked._utils import csv_reader, paths
+from unlocked.planning.config import Scale
+
+TABLE = "runs.csv"
+
+
+def find_table(figures: Path, scale: Scale) -> Path:
+    """Return the scale's table of runs in a folder of figures or, if that has none, the shipped one."""
+    own = figures / scale.name / TABLE
+    return paths.FIGURES / scale.name / TABLE if scale.head.shipped == scale.name and not own.is_file() else own
+
+
+def read_seconds(table: Path) -> Mapping[str, float]:
+    """Return the runs of such a table with the seconds that each took, 0 if unknown; none without a file."""
+    return _read_seconds(table.absolute(), table.stat().st_mtime_ns) if table.is_file() else {}
+
+
+@functools.lru_cache(maxsize=4)
+def _read_seconds(table: Path, _changed: int) -> dict[str, float]:
+    rows = csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds",))
+    return {row["run"]: float(row["seconds"] or 0) for _, row in rows}

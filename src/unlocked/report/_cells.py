@@ -1,0 +1,132 @@
+"""Lists cells of the papers with the published value, ours, the cost here, and the command that trains them."""
+
+from __future__ import annotations
+
+import functools
+import os
+import shlex
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+
+from unlocked._utils import paths
+from unlocked._utils.units import human_time, plural
+from unlocked.items.comparison import NOT_RUN, compare_cells, format_ours, format_published
+from unlocked.items.context import Context, data_titles
+from unlocked.items.frames import Frames
+from unlocked.items.table import NONE, Row
+from unlocked.planning import captions
+from unlocked.planning._selection import Selected, _parse_words, select_cells
+from unlocked.planning.plan import Item
+from unlocked.report import build
+from unlocked.report.sources import Sources
+from unlocked.store._inventory import Inventory
+
+_MEASURED = ("ours", "ours_deviation", "runs", "diverged")
+
+
+def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
+    """Return a row of plain values for each selected cell. A curve's value is its final test accuracy."""
+    plan = sources.plan
+    cells = select_cells(plan, selection)
+    inventory = Inventory(plan, sources.results, sources.figures)
+    measure = functools.cache(lambda name: _measure_item(plan.items[name], sources))
+    seeds = ",".join(map(str, _parse_words(selection)[1].get("seed", ())))
+    rows = []
+    for one in cells:
+        frames, values = measure(one.item.name)
+        value = values[one.item.experiments.index(one.cell)]
+        missing = [name for name in one.runs if not inventory.has_result(name)]
+        is_shipped = not missing and not inventory.recorded.issuperset(one.runs)
+        rows.append(
+            _describe_cell(one)
+            | {name: None if pd.isna(value[name]) else value[name] for name in _MEASURED}
+            | {
+                "our_data": data_titles(frames.runs.filter(one.cell.possible, axis="index")),
+                "missing": missing,
+                "shipped": is_shipped,
+                "seconds": {name: round(inventory.estimate_seconds(name), 1) for name in one.runs},
+                "command": format_command(sources, one.words + f" seed={seeds}" * bool(seeds), is_shipped),
+            }
+        )
+    return rows
+
+
+def _describe_cell(one: Selected) -> dict[str, Any]:
+    cell = one.cell
+    return {
+        "item": one.item.name,
+        "settings": dict(cell.settings),
+        "metric": cell.metric,
+        "published": cell.value,
+        "published_deviation": cell.deviation,
+    }
+
+
+def _measure_item(item: Item, sources: Sources) -> tuple[Frames, list[Row]]:
+    """Return an item's finished runs, and the row of `compare_cells` for each of its cells and curves."""
+    if all(cell.metric == "accuracy" for cell in item.cells):
+        frames, _ = sources._gather(item.runs, only_histories=False)
+        numbers = compare_cells(Context(item.name, "", "", "", frames, cells=item.experiments))
+    else:  # the table's function knows how its values are computed
+        context = build._gather_context(item, sources)
+        frames = context.frames
+        numbers = build.draw_item(item, context).numbers
+    return frames, numbers.to_dict("records")
+
+
+def format_command(sources: Sources, selection: str, again: bool = False) -> str:
+    """Return the command that trains a selection with the settings and folders of `sources`."""
+    plan = sources.plan
+    settings = {"scale": plan.scale.name, "cells": selection, "again": "true" * again, "set": " ".join(plan.overrides)}
+    home = Path.cwd() if paths.ROOT == paths.WHEEL_COPY else paths.ROOT  # where the command works
+    for key, folder, usual in (("results", sources.results, "results"), ("figures", sources.figures, "paper_figures")):
+        settings[key] = "" if folder.resolve() == (home / usual).resolve() else os.path.abspath(folder)
+    settings |= {key: str(value) for key, value in plan.runtime.items() if (key, value) != ("reuse", "shipped")}
+    words = (f"{key}={shlex.quote(value)}" for key, value in settings.items() if value)
+    return " ".join([paths.PROGRAM, "--config", *words])
+
+
+def format_cells(sources: Sources, rows: Sequence[Row], selection: str) -> str:
+    """Return the rows of `list_cells` as a table for each item, and the command that trains what they lack."""
+    by_item: dict[str, list[Row]] = {}
+    for row in rows:
+        by_item.setdefault(row["item"], []).append(row)
+    parts = [_format_item(sources, sources.plan.items[name], own) for name, own in by_item.items()]
+    done = sum(row["runs"] + row["diverged"] > 0 for row in rows)
+    last = f"Results at the scale {sources.plan.scale.name}: {done} of {plural(len(rows), 'cell')}."
+    selection = selection or " ".join(sources.plan.scale.papers)
+    if missing := {name: row["seconds"][name] for row in rows for name in row["missing"]}:
+        cost = f"{plural(len(missing), 'run')}, about {human_time(sum(missing.values()))} one after the other"
+        last += f" To train what is missing ({cost}):\n  {format_command(sources, selection)}"
+    elif any(row["shipped"] for row in rows):
+        last += f" To train the shipped runs here:\n  {format_command(sources, selection, again=True)}"
+    return "\n\n".join([*parts, last])
+
+
+def _format_item(sources: Sources, item: Item, rows: Sequence[Row]) -> str:
+    """Return an item's title and setting, what its selected cells have in common, and a line for each."""
+    described = [{**row["settings"], "metric": row["metric"]} for row in rows]
+    settings = pd.DataFrame(described, dtype=object).map(lambda value: NONE if pd.isna(value) else str(value).lower())
+    shared = [name for name in settings if settings[name].nunique() == 1]
+    table = settings.drop(columns=shared).join(pd.DataFrame(map(_format_values, rows)))
+    runs = [sources.plan.possible_runs[name] for row in rows for name in row["seconds"]]
+    theirs = item.config.paper_setting.strip()
+    setting = captions.compare_settings(item.paper, theirs, runs, sources.plan.scale) if theirs else ""
+    common = " ".join(f"{name}={settings[name].iloc[0]}" for name in shared)
+    lines = [f"{item.name} ({item.config.title})", setting or "Ours are computed without training.", common]
+    return "\n".join([*filter(None, lines), table.to_markdown(index=False, tablefmt="simple", disable_numparse=True)])
+
+
+def _format_values(row: Row) -> Mapping[str, str]:
+    seconds = [*row["seconds"].values()]
+    ours = format_ours(row)
+    return {
+        "published": format_published(row) or NONE,
+        "ours": ours,
+        "seeds": NONE if ours == NOT_RUN or not seconds else str(row["runs"] + row["diverged"]),
+        "trained on": row["our_data"] or NONE,
+        "one run here": human_time(seconds[0]) if seconds else NONE,
+    }

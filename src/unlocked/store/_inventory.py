@@ -1,0 +1,67 @@
+"""Which of a scale's possible runs have results, and what the others would cost here. Needs no pandas or torch."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from unlocked.errors import SettingError
+from unlocked.papers.run import Run
+from unlocked.planning import _shipped
+from unlocked.planning.config import read_yaml
+from unlocked.planning.plan import Plan
+from unlocked.store import integrity, migrations, provenance
+
+STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
+
+
+def list_recorded(plan: Plan, results: Path) -> set[str]:
+    """Return the ids of the plan's possible runs that have a record, whether it is valid or not."""
+    folders = (path.parent for path in (results / plan.scale.name).glob("*/*/summary.json"))
+    return {folder.name for folder in folders} & plan.possible_runs.keys()
+
+
+class Inventory:
+    """The records in `results`, and the runs that were shipped or packed into the folder of `figures`."""
+
+    def __init__(self, plan: Plan, results: Path, figures: Path) -> None:
+        self.runs = plan.possible_runs
+        self.results = results
+        self.recorded = list_recorded(plan, results)
+        self.packed = _shipped.read_seconds(_shipped.find_table(figures, plan.scale))
+        self.is_valid = functools.cache(lambda name: integrity.is_valid(self._folder(name), self.runs[name]))
+        self._slowness = functools.cache(self._measure_slowness)
+
+    def _folder(self, name: str) -> Path:
+        return integrity.folder_of(self.results, self.runs[name])
+
+    def has_result(self, name: str) -> bool:
+        """Return whether a run needs no training: its record is valid or, without one, it was shipped."""
+        return self.is_valid(name) if name in self.recorded else name in self.packed
+
+    def estimate_seconds(self, name: str) -> float:
+        """Return a run's estimated time, corrected by how long finished runs took against their estimates."""
+        run = self.runs[name]
+        return run.estimate().seconds * self._slowness(run.paper, run.device, run.runtime.threads) + STARTING
+
+    def _measure_slowness(self, paper: str, device: str, threads: int) -> float:
+        """Return measured over estimated time of a paper's runs on this processor and device, else of shipped ones."""
+        alike = {name: run for name, run in self.runs.items() if (run.paper, run.device) == (paper, device)}
+        timed = [pair for name in sorted(self.recorded & alike.keys()) for pair in self._time_here(name, threads)]
+        if not timed and device == "cpu":
+            timed = [(run, self.packed[name]) for name, run in alike.items() if self.packed.get(name)]
+        estimated = sum(run.estimate().seconds for run, _ in timed)
+        return sum(seconds for _, seconds in timed) / estimated if estimated else 1.0
+
+    def _time_here(self, name: str, threads: int) -> Iterator[tuple[Run, float]]:
+        """Yield a recorded run with its seconds, if it was completed under today's conditions."""
+        run = self.runs[name]
+        with suppress(OSError, ValueError, KeyError, TypeError, SettingError):  # damaged records are trained again
+            summary = migrations.read_stored_summary(self._folder(name))
+            made = summary["provenance"]
+            device = read_yaml(self._folder(name) / "config.yaml")["runtime"]["device"]
+            is_here = device != "cpu" or made["hardware"]["processor"] == provenance.processor_name()
+            if is_here and (summary["status"], device, made["threads"]) == ("completed", run.runtime.device, threads):
+                yield run, summary["durations"]["wall_seconds"]

@@ -1,0 +1,139 @@
+"""Chooses what a call with `cells` or `hours` trains and draws."""
+
+from __future__ import annotations
+
+import functools
+import heapq
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from unlocked._utils.units import human_time, join_words, plural
+from unlocked.errors import SettingError
+from unlocked.items.cell import matches
+from unlocked.planning._selection import Selected, select_cells
+from unlocked.planning.plan import Item, Plan
+from unlocked.store._inventory import Inventory
+from unlocked.vision import data
+
+TURNS = ("headline", "first seed", "more seeds", "beyond the papers")  # in the order in which runs are trained
+
+
+@dataclass(frozen=True)
+class Request:
+    """What a call asks for; see the settings of the workflow."""
+
+    cells: str = ""
+    hours: float | None = None
+    again: bool = False
+    at_once: int = 1  # trainings that run at the same time
+    targets: Collection[str] = ()  # names of the items to which the call is limited; empty: no limit
+
+
+@dataclass(frozen=True)
+class Choice:
+    """The runs and items of such a call."""
+
+    runs: Mapping[str, str]  # by id, in the order of training: a line about the run, empty if its record is valid
+    items: Collection[str]
+    notes: Sequence[str]  # lines that sum up the choice
+    cells: str  # the selection
+
+
+def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
+    """Return what to train and to draw. Raises `SettingError` if no cell matches, or no run fits the hours."""
+    scope = [plan.items[name] for name in request.targets or plan.default_items]
+    cells = _select(plan, scope, request)
+    ours = [] if request.cells else [item for item in scope if not item.config.cells_of]
+    turns = _assign_turns(cells, ours)
+    is_done = inventory.is_valid if request.again else inventory.has_result
+    seconds = {name: inventory.estimate_seconds(name) for name in turns if not is_done(name)}
+    waiting = sorted(seconds, key=lambda name: (turns[name], seconds[name]))
+    notes = _note_results(turns, inventory, request.again)
+    if request.hours:
+        waiting = _keep_obtainable(waiting, plan, notes)
+    chosen, duration = _fit_budget({name: seconds[name] for name in waiting}, request)
+    takes = f", about {human_time(duration)} with {request.at_once} at a time" * bool(chosen)
+    later = f"; {len(waiting) - len(chosen)} more are left for the next call" * (len(waiting) > len(chosen))
+    runs = {name: f"{TURNS[turns[name][0]]:<18}{human_time(seconds[name]):>8}  {name}" for name in chosen}
+    if not request.hours:  # so that `--forcerun` reaches them
+        runs |= {name: "" for name in turns if name in inventory.recorded and name not in runs}
+    asked = {one.item.name for one in cells} if request.cells else {item.name for item in scope if item.config.label}
+    there = {*inventory.recorded, *inventory.packed, *runs}
+    touched = [item for item in scope if item.name in asked or not runs.keys().isdisjoint(item.possible_runs)]
+    items = [item.name for item in touched if _can_draw(item, there, request)]
+    return Choice(runs, items, [*notes, f"chosen: {plural(len(chosen), 'run')}{takes}{later}"], request.cells)
+
+
+def _select(plan: Plan, scope: Sequence[Item], request: Request) -> list[Selected]:
+    """Return the requested cells among those of some items; without a selection, all their cells and curves."""
+    if not request.cells:
+        return [Selected(item, cell, cell.possible) for item in scope for cell in item.experiments]
+    shown = {(item.paper, cell.item) for item in scope for cell in item.experiments}
+    cells = select_cells(plan, request.cells, any_seed=bool(request.hours))
+    if not (kept := [one for one in cells if (one.item.paper, one.item.id) in shown]):
+        raise SettingError("cells", request.cells, f"is in none of the targets: build {cells[0].item.name}")
+    for one in kept:
+        if one.cell.refusal and not request.hours:
+            raise SettingError("cells", one.words, f"cannot be trained at this scale, where {one.cell.refusal}")
+    return kept
+
+
+def _assign_turns(cells: Iterable[Selected], items: Iterable[Item]) -> dict[str, tuple[int, int]]:
+    """Return for each run its place in `TURNS`, and the number of its seed or, if no cell has it, of its item."""
+    pairs = [((3, number), name) for number, item in enumerate(items) for name in item.runs]
+    for one in cells:
+        is_headline = any(matches(one.cell.settings, wanted) for wanted in one.item.config.headline)
+        pairs += [((2 if seed else 0 if is_headline else 1, seed), name) for seed, name in enumerate(one.runs)]
+    turns: dict[str, tuple[int, int]] = {}
+    for turn, name in sorted(pairs):
+        turns.setdefault(name, turn)
+    return turns
+
+
+def _note_results(wanted: Collection[str], inventory: Inventory, again: bool) -> list[str]:
+    """Return lines on results that are shown although this call and today's code did not make them."""
+    notes = []
+    if not again and (packed := sum(name in inventory.packed and name not in inventory.recorded for name in wanted)):
+        notes.append(f"shipped or packed earlier: {plural(packed, 'run')}; again=true trains them here, too")
+    if stale := sum(not inventory.is_valid(name) for name in inventory.recorded):
+        notes.append(f"made by other code or damaged: {plural(stale, 'record')}; only chosen ones are replaced")
+    return notes
+
+
+def _keep_obtainable(names: Sequence[str], plan: Plan, notes: list[str]) -> list[str]:
+    """Return the runs whose data are here or can be downloaded, and add a note on the others."""
+    is_missing = functools.cache(data._needs_fetching_by_hand)
+    runs = (plan.possible_runs[name] for name in names)
+    missing = {
+        run.id: own.name for run in runs if (own := run.data_set) and is_missing(own.name, run.runtime.data_root)
+    }
+    if missing:
+        which = join_words(sorted({*missing.values()}))
+        notes.append(f"left out for lack of {which}: {plural(len(missing), 'run')}; `unlocked doctor` says what to get")
+    return [name for name in names if name not in missing]
+
+
+def _fit_budget(seconds: Mapping[str, float], request: Request) -> tuple[list[str], float]:
+    """Return those runs that end in time if each in turn takes the first free core or GPU, and when the last ends."""
+    limit = 3600 * (request.hours or math.inf)
+    ends = [0.0] * min(request.at_once, len(seconds))
+    chosen = []
+    for name, own in seconds.items():
+        if ends[0] + own <= limit:
+            heapq.heapreplace(ends, ends[0] + own)
+            chosen.append(name)
+    if seconds and not chosen:
+        least = min(seconds.values())
+        enough = f"hours={1.05 * least / 3600:.2g}"  # a twentieth more, which rounding cannot undo
+        raise SettingError(
+            "hours", request.hours, f"is too little: the shortest run takes {human_time(least)}, {enough}"
+        )
+    return chosen, max(ends, default=0.0)
+
+
+def _can_draw(item: Item, there: set[str], request: Request) -> bool:
+    """Return whether the call draws an item: the papers' from any runs, and ours, for `hours` alone, from all."""
+    if item.experiments:
+        return item.config.kind == "table" or not there.isdisjoint(item.possible_runs)
+    return not request.cells and there.issuperset(item.runs)
