@@ -8,7 +8,9 @@ in gradient times, see `clock`.
 from __future__ import annotations
 
 import heapq
-from collections import Counter
+import itertools
+import math
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
@@ -142,8 +144,44 @@ class Matchmaker:
         return partner
 
 
+class _RoundRobin:
+    """Pairs each worker with its neighbours in turn: a pair forms when both wait for each other.
+
+    The edges are divided into matchings, which all workers go through in the same order, so none wait in a circle.
+    """
+
+    def __init__(self, graph: nx.Graph) -> None:
+        matched: dict[int, dict[int, int]] = {worker: {} for worker in graph}  # neighbours by number of the matching
+        for i, j, weight in sorted(graph.edges(data="weight")):
+            for _ in range(weight):
+                free = next(k for k in itertools.count() if k not in matched[i] and k not in matched[j])
+                matched[i][free] = j
+                matched[j][free] = i
+        self.turns = {worker: deque(own[k] for k in sorted(own)) for worker, own in matched.items()}
+        self.waiting: set[int] = set()
+
+    def partner_of(self, worker: int) -> int | None:
+        """Return the neighbour whose turn it is if that waits for this worker. Otherwise let the worker wait."""
+        partner = self.turns[worker][0]
+        if partner not in self.waiting or self.turns[partner][0] != worker:
+            self.waiting.add(worker)
+            return None
+        self.waiting -= {worker, partner}
+        self.turns[worker].rotate(-1)
+        self.turns[partner].rotate(-1)
+        return partner
+
+
 def availability(
-    graph: nx.Graph, rate: float, gradients: int, seed: int, clock: Clock = EXPONENTIAL, message: float = 0.0
+    graph: nx.Graph,
+    rate: float,
+    gradients: int,
+    seed: int,
+    clock: Clock = EXPONENTIAL,
+    message: float = 0.0,
+    *,
+    fixed_count: bool = False,
+    in_turn: bool = False,
 ) -> Schedule:
     """Draw a schedule as on real machines: workers that have averagings to make are paired first come, first served.
 
@@ -151,12 +189,17 @@ def availability(
     left and is not averaging. Gradients never wait, and a worker that finds no partner keeps its averagings for later.
     An averaging takes `message` gradient times; its event is at the end. Simultaneous events are processed in random
     order. The schedule ends with the last of the `gradients` gradients over all workers.
+
+    With `fixed_count`, each gradient adds exactly `rate` averagings. With `in_turn`, a worker takes its neighbours in a
+    fixed order, so the slowest worker sets the pace of all averagings.
     """
     gradient_time, computes = clocks.gradient_events(clock, len(graph), gradients, seed)
-    debts = [communications_owed(rate, seed, worker) for worker in range(len(graph))]
+    debts = [
+        _count_evenly(rate) if fixed_count else communications_owed(rate, seed, worker) for worker in range(len(graph))
+    ]
     owed = [0] * len(graph)  # by worker: averagings left to make
     busy = [False] * len(graph)  # by worker: whether it is averaging
-    matchmaker = Matchmaker(graph, seed)
+    matchmaker = _RoundRobin(graph) if in_turn else Matchmaker(graph, seed)
     talks: list[tuple[float, int, int]] = []
     running: list[tuple[float, float, int, int]] = []  # averagings in progress: (end, tie-breaker, pair)
     ties = seeding.generator(seed, "ties")
@@ -225,6 +268,12 @@ def communications_owed(rate: float, seed: int, worker: int) -> Iterator[int]:
     draws = seeding.generator(seed, "communications owed", worker)
     while True:
         yield from draws.poisson(rate, clocks.BLOCK).tolist()
+
+
+def _count_evenly(rate: float, phase: float = 0.0) -> Iterator[int]:
+    """Yield whole numbers whose sum after k gradients is `phase + k rate`, rounded down; 0 <= phase < 1."""
+    totals = (math.floor(phase + k * rate) for k in itertools.count())
+    return (after - before for before, after in itertools.pairwise(totals))
 
 
 PAIRINGS: dict[str, Callable[..., Schedule]] = {"poisson": poisson, "availability": availability}

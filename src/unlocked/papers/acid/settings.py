@@ -165,6 +165,10 @@ class Gossip(Settings):
 
     graph: str = setting("ring", "the communication graph", names=topology.GRAPHS)
     rate: float = setting(1.0, "average number of communications of a worker per gradient", above=0, most=1e6)
+    fixed_count: bool = setting(
+        False, "whether each gradient makes exactly `rate` averagings due, instead of a Poisson number", later=True
+    )
+    in_turn: bool = setting(False, "whether a worker takes its neighbours in turn, instead of at random", later=True)
     idle: ClassVar[tuple[str, ...]] = ("unlocked.gossip.momentum.mix_",)  # mixing only has an effect with momentum
 
 
@@ -182,6 +186,8 @@ class AcidRun(Run):
     def check(self) -> None:
         if isinstance(self, Gossip):
             topology.check(self.graph, self.workers)
+            for name in ("fixed_count", "in_turn"):
+                self.refuse_idle(name, self.get("pairing") != "poisson", "pairing = availability")
         with inside("clock"):
             self.clock.check_workers(self.workers)
 
@@ -201,7 +207,8 @@ class AcidRun(Run):
         graph = [own["graph"]] if "graph" in own else []
         rate = [f"r{number(own['rate'])}"] if "rate" in own else []
         special = [mark(key, own[key]) for key, usual in USUAL.items() if own.get(key, usual) != usual]
-        return "-".join([*kind, self.method, *graph, f"n{self.workers}", *rate, *special])
+        regular = ["fixed"] * own.get("fixed_count", False) + ["turns"] * own.get("in_turn", False)
+        return "-".join([*kind, self.method, *graph, f"n{self.workers}", *rate, *special, *regular])
 
 
 def bookkeeping(run: AcidRun, gradients: float) -> CostEstimate:

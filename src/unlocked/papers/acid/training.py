@@ -52,6 +52,14 @@ def is_batched(run: Baseline, model: nn.Module, size: int) -> bool:
     return small and not has_batch_norm(model) and (chain(model) is not None or run.runtime.device != "cpu")
 
 
+def _draw_events(run: Baseline | AveragingBaseline, gradients: int, **options: Any) -> Schedule:
+    """Return the schedule of a run with so many gradients over all workers."""
+    if run.fixed_count or run.in_turn:
+        options |= {"fixed_count": run.fixed_count, "in_turn": run.in_turn}
+    graph = topology.build(run.graph, run.workers, run.seed)
+    return schedules.PAIRINGS[run.pairing](graph, run.rate, gradients, run.seed, clock=run.clock, **options)
+
+
 class Simulated:
     """Base of all simulated runs: an engine executes a schedule of events, one level of events per step.
 
@@ -92,9 +100,7 @@ class GossipTraining(Simulated):
         self.data = data
         model = common.build_model(run, data)
         start = common.initial_parameters(run, data, model)
-        graph = topology.build(run.graph, run.workers, run.seed)
-        options = {"clock": run.clock, "message": clocks.message_time(run.clock, 4 * len(start))}
-        events = schedules.PAIRINGS[run.pairing](graph, run.rate, run.total_gradients, run.seed, **options)
+        events = _draw_events(run, run.total_gradients, message=clocks.message_time(run.clock, 4 * len(start)))
         computes = torch.from_numpy(events.i[events.kind == GRADIENT]) if run.schedule_count == "global" else None
         sgd = common.sgd_of(run, model, int(events.gradients_per_worker().max()), computes)
         engine = Engine(
@@ -145,9 +151,7 @@ class StudyTraining(Simulated):
     def __init__(self, run: AveragingBaseline, data: object = None) -> None:
         self.run = run
         shape = run.workers, run.quadratic.dimension
-        graph = topology.build(run.graph, run.workers, run.seed)
-        count = int(run.quadratic.horizon * run.workers)
-        events = schedules.PAIRINGS[run.pairing](graph, run.rate, count, run.seed, clock=run.clock)
+        events = _draw_events(run, int(run.quadratic.horizon * run.workers))
         if isinstance(run, QuadraticBaseline):
             q = run.quadratic
             source = Quadratic(*shape, seed=run.seed, noise=q.noise, heterogeneous=q.heterogeneous)
