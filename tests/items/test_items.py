@@ -84,6 +84,9 @@ TWO_SEEDS = {
 }
 OVERRIDES = ["seeds=[0,1]", *(f"{paper}.{key}={value}" for paper in SMALL for key, value in SMALL[paper].items())]
 OVERRIDES += [f"{item.paper}.items.{item.id}.seeds={1 + (name in TWO_SEEDS)}" for name, item in ITEMS.items()]
+THINNING = ["{item: [table_5, table_8, table_10], space: activity}", "{distribution: rademacher}", "{model.width: 4}"]
+THINNING += ["{auxiliary: [cnn, mlp], item: [table_4, table_5, table_8, table_9, table_10, table_11]}"]
+OVERRIDES += [f"forward_gradient.thinning=[{', '.join(f'{{when: {rule}}}' for rule in THINNING)}]"]
 TABLES = [name for name, item in ITEMS.items() if item.config.kind == "table"]
 FIGURES = [name for name in ITEMS if name not in TABLES]
 Files = dict[str, Path]
