@@ -57,6 +57,7 @@ forward_gradient:
   tangents: 64
   large: { data: imagenet32, width: 1.0, auxiliaries: [cnn, mlp, linear], guesses: [ntk, fixed_ntk, local] }
   recipes: true
+  adjustments: [{ when: { span: true }, use: { span_cutoff: released } }]
   data_sets:
     cifar100: { data.name: cifar100 }
     fashion_mnist: { data.name: fashion_mnist }

@@ -82,3 +82,16 @@ def test_it_is_nearer_to_the_target_than_a_single_guess():
 def test_what_has_no_span_is_refused(options):
     with pytest.raises(SettingError, match="span = True"):
         Method("global", "local", span=True, **options)
+
+
+def test_the_released_cutoff_is_that_of_pinv_in_float32():
+    guesses = normal(8, 20_000).float()
+    guesses[5:] *= 1e-3  # below eps times the features, 2.4e-3
+    targets = normal(8, 8, seed=1).float() @ normal(8, 20_000).float()
+    assert [len(span.principal_directions(guesses, cutoff)) for cutoff in ("rounding", "released")] == [8, 5]
+    theirs = targets @ torch.linalg.pinv(guesses) @ guesses
+    torch.testing.assert_close(span.project(targets, guesses, "released"), theirs, atol=1e-3, rtol=1e-3)
+    assert not span.project(targets, 0 * guesses, "released").any()
+    assert_as_reference(small_net(), Method("global", "local", span=True, span_cutoff="released"))
+    with pytest.raises(SettingError, match="span = true"):
+        Method("global", "local", span_cutoff="released")

@@ -123,7 +123,7 @@ def test_looking_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @contextmanager
-def together(graph: nx.Graph, rate: float = 2.0, length: int = 50) -> Iterator[list[Averaging]]:
+def together(graph: nx.Graph, rate: float = 2.0, length: int = 50, **options) -> Iterator[list[Averaging]]:
     """Start one worker for each node of a graph, all in this process, and wait until they are connected.
 
     Their vectors are in float64 and start with different values.
@@ -132,7 +132,7 @@ def together(graph: nx.Graph, rate: float = 2.0, length: int = 50) -> Iterator[l
     starts = [torch.randn(length, generator=draws, dtype=torch.float64) for _ in graph]
     constants = Constants.accelerated(*topology.chi(graph, rate))
     workers = [
-        Averaging(Vectors(x, constants, "exact"), graph, k, rate=rate, seed=0, key=b"key", timeout=5.0)
+        Averaging(Vectors(x, constants, "exact"), graph, k, rate=rate, seed=0, key=b"key", timeout=5.0, **options)
         for k, x in enumerate(starts)
     ]
     places = {k: ("127.0.0.1", worker.connect("127.0.0.1")) for k, worker in enumerate(workers)}
@@ -514,3 +514,41 @@ def test_a_trace_shows_gossip_beside_gradients(tmp_path: Path) -> None:
     work = [e for e in events if e.get("cat") in ("kernel", "gpu_memcpy")]
     spans = [(e["ts"], e["ts"] + e["dur"], e["args"]["stream"]) for e in work]
     assert any(a[2] != b[2] and a[0] < b[1] and b[0] < a[1] for a in spans for b in spans)
+
+
+def step_and_finish(worker):
+    worker.after_step(lambda: None)
+    with worker.changed:
+        assert worker.changed.wait_for(lambda: not worker.owed, 60)
+
+
+def test_the_regular_schedule_alternates_between_left_and_right():
+    with together(topology.build("ring", 5), 1.0, fixed_count=True, in_turn=True) as workers:
+        for worker in workers * 20:
+            step_and_finish(worker)
+            for one in workers:
+                with one.changed:
+                    made = one.asked + one.answered
+                assert abs(made[(one.rank - 1) % 5] - made[(one.rank + 1) % 5]) <= 1
+        assert [worker.asked.total() for worker in workers] == [10] * 5
+
+
+def test_the_regular_schedule_needs_no_step_of_a_neighbour_and_skips_a_lost_one():
+    with together(topology.build("ring", 3), fixed_count=True, in_turn=True) as (first, _, last):
+        for _ in range(6):
+            step_and_finish(first)
+        assert first.asked == {1: 3, 2: 3}
+        last.close()
+        for _ in range(6):
+            step_and_finish(first)
+        assert first.asked == {1: 9, 2: 3}
+
+
+def test_steps_without_a_break_leave_room_for_averagings(monkeypatch):
+    monkeypatch.setattr("unlocked.gossip.distributed.averaging._GIVE_WAY", 60.0)  # however busy the machine is
+    with together(nx.path_graph(2), paced=False, fixed_count=True) as (first, _):
+        step_and_finish(first)
+        for _ in range(400):
+            first.after_step(lambda: None)
+        with first.changed:
+            assert first.asked.total() + first.owed == 401

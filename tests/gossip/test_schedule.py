@@ -11,8 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from unlocked.errors import SettingError
 from unlocked.gossip import schedule as schedules
 from unlocked.gossip import topology
+from unlocked.gossip.clock import Clock
 from unlocked.gossip.schedule import COMMUNICATION, GRADIENT, Schedule
 
 
@@ -154,3 +156,46 @@ def test_waiting_neighbours_are_chosen_by_weight() -> None:
             matchmaker.waiting = {neighbour}
             chosen += matchmaker.partner_of(0) == neighbour
         assert chosen / tries == pytest.approx(neighbour / 3, abs=0.03)
+
+
+def list_partners(events, worker):
+    talks = events.only((events.kind == COMMUNICATION) & ((events.i == worker) | (events.j == worker)))
+    return (talks.i + talks.j - worker).tolist()
+
+
+@pytest.mark.parametrize("rate", [0.5, 1.0, 2.5])
+def test_a_fixed_count_is_never_exceeded_and_nearly_made(rate):
+    clock = Clock(law="gamma", variation=0.1)
+    events = schedules.availability(topology.build("ring", 8), rate, 1600, 0, clock, fixed_count=True)
+    for worker, gradients in enumerate(events.gradients_per_worker()):
+        assert 0.97 * rate * gradients <= len(list_partners(events, worker)) <= rate * gradients
+
+
+@pytest.mark.parametrize(
+    ("name", "workers"), [("ring", 8), ("ring", 7), ("exponential", 8), ("complete", 5), ("star", 4)]
+)
+def test_neighbours_in_turn(name, workers):
+    """Every round of a worker has each neighbour as often as its weight says, and no worker gets stuck."""
+    graph = topology.build(name, workers)
+    events = schedules.availability(graph, 1.0, 100 * workers, 0, message=0.1, fixed_count=True, in_turn=True)
+    for worker in graph:
+        turn = sorted(peer for peer, edge in graph.adj[worker].items() for _ in range(edge["weight"]))
+        partners = list_partners(events, worker)
+        assert len(partners) > 10 * len(turn)
+        assert sorted(partners[: len(turn)]) == turn
+        assert partners[len(turn) :] == partners[: -len(turn)]
+
+
+def test_the_regular_schedule_keeps_workers_closer(tiny_run, trained):
+    noise = {"study": "quadratic", "workers": 16, "pairing": "availability", "quadratic.horizon": 200}
+    noise |= {"clock.law": "gamma", "clock.variation": 0.1, "optim.momentum": 0.0, "evaluation.points": 40}
+    runs = (tiny_run(noise, **more) for more in ({}, {"fixed_count": True}, {"fixed_count": True, "in_turn": True}))
+    poisson, fixed, regular = (trained(run).series("consensus_distance")["value"].mean() for run in runs)
+    assert regular < fixed < poisson
+    assert regular < 0.6 * poisson
+
+
+@pytest.mark.parametrize("name", ["fixed_count", "in_turn"])
+def test_poisson_clocks_have_no_regular_schedule(tiny_run, name):
+    with pytest.raises(SettingError, match=f"{name} = True.*pairing = availability"):
+        tiny_run({name: True})

@@ -290,3 +290,16 @@ def test_divergence_is_a_result(walk: Callable[..., Record], diverges: int) -> N
     assert one.summary["reason"] == "the training loss is not finite"
     assert diverges <= one.summary["counts"]["gradients"] < diverges + loop.STEPS_PER_CHECK
     assert one.series("x")["step"].tolist() == list(range(0, diverges, 40))
+
+
+@pytest.mark.parametrize(
+    ("losses", "warnings", "since"), [([2.4, 2.0, 1.0], 0, 0), ([2.4, 2.5, 1.0], 1, 0), ([2.0, 2.4, 2.6, 3.6], 2, 2)]
+)
+def test_a_loss_above_that_of_guessing_is_told(tiny_run, results, capsys, losses, warnings, since):
+    recorder = Recorder(integrity.folder_of(results, tiny_run()), tiny_run())
+    for epoch, loss in enumerate(losses, 1):
+        recorder.log(Measurement({"train_loss": loss}, epoch, epoch, epoch))
+    recorder.finish("completed", {"gradients": len(losses)}, None)
+    assert capsys.readouterr().out.count(" does not learn: ") == warnings
+    told = f"the training loss (3.6) is above that of guessing (2.3) since epoch {since}"
+    assert record.load(recorder.folder).summary.get("reason") == (told if since else None)

@@ -354,8 +354,8 @@ class _Estimation:
     def _on_span(self, step: BlockPass, guess: Tensor) -> Tensor:
         """Return the projection of every sample's target on the span of the batch's guesses."""
         if self.method.mode == "projection":
-            return span.project(step.vectors["output"], guess)
-        return span.project(lambda direction: self._slopes(step, {"output": direction}), guess)
+            return span.project(step.vectors["output"], guess, self.method.span_cutoff)
+        return span.project(lambda direction: self._slopes(step, {"output": direction}), guess, self.method.span_cutoff)
 
     def _estimate(self, step: BlockPass) -> None:
         """Make the estimate of one block: the mean over its guesses."""

@@ -10,6 +10,7 @@ from unlocked.settings import Rule, Settings, setting
 
 SPACES = ("weight", "activity")
 MODES = ("projection", "forward_mode")
+_CUTOFFS = ("rounding", "released")
 PRECISIONS = ("float32", "bfloat16")  # of the blocks' layers: as their parameters, or autocast
 
 
@@ -33,6 +34,7 @@ class Method(Settings):
         distribution: The distribution of random guesses: `gaussian` or `rademacher`.
         span: Project every sample's target on the span of all guesses of the batch, instead of on its own guess. Only
             in the activities. It is an orthogonal projection, so with noise the estimate is shorter than the target.
+        span_cutoff: The span loses only `rounding` errors, or also its weak directions, as in the `released` code.
 
     Raises:
         SettingError: If a value is unknown or the combination cannot work.
@@ -59,6 +61,7 @@ class Method(Settings):
     tangents: int = setting(1, "number of random guesses that are averaged", least=1)
     distribution: str = setting("gaussian", "distribution of random guesses", names=guesses.DISTRIBUTIONS)
     span: bool = setting(False, "project every sample's target on the span of the batch's guesses; needs activity")
+    span_cutoff: str = setting("rounding", "which directions the span loses", names=_CUTOFFS)
 
     def check(self) -> None:
         only = self.of_guess.only_with
@@ -68,6 +71,7 @@ class Method(Settings):
         self.refuse_unless(self.tangents == 1 or source == "noise", "tangents", right)
         right = "needs space = weight and averaged = true: else a block has one tensor, or a coefficient per sample"
         self.refuse_unless(not self.per_block or (self.space == "weight" and self.is_averaged), "per_block", right)
+        self.refuse_idle("span_cutoff", self.span, "span = true")
         if self.span:
             self.refuse_unless(self.space == "activity", "span", "needs space = activity, where samples have guesses")
             self.refuse_unless(not self.averaged, "span", "needs averaged = false: every sample has its coefficients")

@@ -121,12 +121,15 @@ def _jointly(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
     return {name: part.reshape(targets[name].shape) for name, part in zip(targets, parts, strict=True)}
 
 
-def _on_span(targets: Tensors, guess: Tensors, _: Method) -> Tensors:
-    """Return T G⁺ G. The guesses are scaled to length 1 first, so that short ones do not pass for rounding errors."""
+def _on_span(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
+    """Return T G⁺ G."""
     target = targets["output"]
     along = guess["output"].reshape(len(target), -1)
-    along = (along / along.norm(dim=1, keepdim=True)).nan_to_num()
-    inverse = torch.linalg.pinv(along, atol=smallest_singular_value(along.dtype))
+    if method.span_cutoff == "released":
+        inverse = torch.linalg.pinv(along, rtol=torch.finfo(torch.float32).eps * max(along.shape))
+    else:  # guesses of length 1, so that short ones do not pass for rounding errors
+        along = (along / along.norm(dim=1, keepdim=True)).nan_to_num()
+        inverse = torch.linalg.pinv(along, atol=smallest_singular_value(along.dtype))
     return {"output": (target.reshape(along.shape) @ inverse @ along).reshape(target.shape)}
 
 

@@ -17,13 +17,14 @@ from unlocked.forward_gradient.projection import widened
 CHUNK = 2**18  # values that are converted to float64 at once
 
 
-def project(target: Tensor | Callable[[Tensor], Tensor], guesses: Tensor) -> Tensor:
+def project(target: Tensor | Callable[[Tensor], Tensor], guesses: Tensor, cutoff: str = "rounding") -> Tensor:
     """Return every sample's target projected on the span of the guesses, in the shape and type of the guesses.
 
     Args:
         target: The targets, (N, ...). Or, if they are not formed, a function that returns their inner products (N,)
             with one direction, which it is given in the shape (N, ...), the same for every sample.
-        guesses: The guesses, (N, ...). They may be dependent or zero, and their norms do not matter.
+        guesses: The guesses, (N, ...). They may be dependent or zero.
+        cutoff: Which directions are dropped, see `principal_directions`.
     """
     # Features are taken in the order in which they lie in memory, which saves copies.
     order = [0, *sorted(range(1, guesses.dim()), key=guesses.stride, reverse=True)]
@@ -36,7 +37,7 @@ def project(target: Tensor | Callable[[Tensor], Tensor], guesses: Tensor) -> Ten
         return rows.to(guesses).reshape(shape).permute([order.index(k) for k in range(len(order))])
 
     with torch.autocast(guesses.device.type, enabled=False):
-        basis = principal_directions(as_rows(guesses))
+        basis = principal_directions(as_rows(guesses), cutoff)
         if isinstance(target, Tensor):
             products = as_rows(target).to(basis) @ basis.T
         else:
@@ -46,19 +47,26 @@ def project(target: Tensor | Callable[[Tensor], Tensor], guesses: Tensor) -> Ten
         return as_outputs(products @ basis)
 
 
-def principal_directions(rows: Tensor) -> Tensor:
-    """Return an orthonormal basis (rank, features) of the span of `rows` (N, features), in float32 at least."""
+def principal_directions(rows: Tensor, cutoff: str = "rounding") -> Tensor:
+    """Return an orthonormal basis (rank, features) of the span of `rows` (N, features), in float32 at least.
+
+    With the cutoff `rounding`, the rows' norms do not matter, and only their rounding errors are dropped. `released`
+    drops what `torch.linalg.pinv` does in float32: singular values below the largest times eps times the longer side.
+    """
     least = smallest_singular_value(rows.dtype)
     rows = widened(rows)
     largest = torch.maximum(rows.amax(1, keepdim=True), -rows.amin(1, keepdim=True))
     if not largest.isfinite().all():  # a training that diverges must go on to its loss of nan
         return torch.full_like(rows[:1], torch.nan)
-    rows = rows / _or_one(largest)  # so that squares neither overflow nor vanish
-    rows /= _or_one(torch.linalg.vector_norm(rows, dim=1, keepdim=True))
+    is_released = cutoff == "released"
+    rows = rows / _or_one(largest.max() if is_released else largest)  # so that squares neither overflow nor vanish
+    if not is_released:
+        rows /= _or_one(torch.linalg.vector_norm(rows, dim=1, keepdim=True))
     is_wide = rows.shape[1] >= len(rows)
     squares, vectors = torch.linalg.eigh(_gram(rows if is_wide else rows.T))
     rounding = squares[-1] * len(squares) * torch.finfo(squares.dtype).eps
-    kept = squares > rounding.clamp_min(least**2)
+    relative = torch.finfo(torch.float32).eps * max(rows.shape)
+    kept = squares > (squares[-1] * relative**2 if is_released else rounding.clamp_min(least**2))
     if not is_wide:
         directions: Tensor = vectors[:, kept].T.to(rows)
         return directions

@@ -150,14 +150,16 @@ class _RoundRobin:
     The edges are divided into matchings, which all workers go through in the same order, so none wait in a circle.
     """
 
-    def __init__(self, graph: nx.Graph) -> None:
+    def __init__(self, graph: nx.Graph, seed: int) -> None:
         matched: dict[int, dict[int, int]] = {worker: {} for worker in graph}  # neighbours by number of the matching
         for i, j, weight in sorted(graph.edges(data="weight")):
             for _ in range(weight):
                 free = next(k for k in itertools.count() if k not in matched[i] and k not in matched[j])
                 matched[i][free] = j
                 matched[j][free] = i
-        self.turns = {worker: deque(own[k] for k in sorted(own)) for worker, own in matched.items()}
+        # In the order in which they were found, the matchings of a dense graph would stay within small groups for long.
+        later = seeding.generator(seed, "matchings").permutation(max(map(max, matched.values()))) + 1
+        self.turns = {worker: deque(own[k] for k in (0, *later) if k in own) for worker, own in matched.items()}
         self.waiting: set[int] = set()
 
     def partner_of(self, worker: int) -> int | None:
@@ -199,7 +201,7 @@ def availability(
     ]
     owed = [0] * len(graph)  # by worker: averagings left to make
     busy = [False] * len(graph)  # by worker: whether it is averaging
-    matchmaker = _RoundRobin(graph) if in_turn else Matchmaker(graph, seed)
+    matchmaker = _RoundRobin(graph, seed) if in_turn else Matchmaker(graph, seed)
     talks: list[tuple[float, int, int]] = []
     running: list[tuple[float, float, int, int]] = []  # averagings in progress: (end, tie-breaker, pair)
     ties = seeding.generator(seed, "ties")

@@ -57,10 +57,11 @@ def note_left_out(count: int) -> str:
 def _trains_as_the_paper(scale: Scale, paper: str) -> bool:
     """Return whether a scale's trainings have the settings of the scale `paper`."""
     own = scale.papers[paper]
-    if not own.recipes or own.training or own.adjustments:
+    if not own.recipes or own.training:
         return False
     theirs = load_scale("paper").papers[paper]
-    return all(own.get(name) == theirs.get(name) for name in ("large", "data_sets"))
+    is_adjusted = own.adjustments and own.adjustments != theirs.adjustments
+    return not is_adjusted and all(own.get(name) == theirs.get(name) for name in ("large", "data_sets"))
 
 
 def _data_names(runs: Iterable[Run]) -> set[str]:

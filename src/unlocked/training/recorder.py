@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import math
 import resource
 import signal
@@ -69,6 +70,19 @@ def final_metrics(rows: Iterable[Mapping[str, Any]]) -> dict[str, float | None]:
     return {name: value if math.isfinite(value) else None for name, value in last.items()}
 
 
+def _compare_with_guessing(rows: Iterable[Mapping[str, Any]], run: Run, fewest: int) -> str:
+    """Return a sentence if the training loss of the last `fewest` or more evaluations is above that of guessing."""
+    if run.data_set is None:
+        return ""
+    guessing = math.log(run.data_set.description.classes)
+    losses = [row for row in rows if row["metric"] == "train_loss" and row["step"]]
+    above = [*itertools.takewhile(lambda row: row["value"] > guessing, reversed(losses))]
+    if len(above) < fewest:
+        return ""
+    loss = f"the training loss ({above[0]['value']:.3g}) is above that of guessing ({guessing:.3g})"
+    return f"{loss} since epoch {above[-1]['epoch']:.3g}"
+
+
 class Recorder:
     """Collects the history of a run, copies it to W&B, and writes the record at the end."""
 
@@ -97,9 +111,12 @@ class Recorder:
         self._mirror.send(self.rows, self.resumed > 0)
         text = " ".join(f"{row['metric']}={row['value']:.4g}" for row in rows if row["index"] < 0)
         print(f"{self.folder.name} {measured.step}/{self.total} {text}", flush=True)
+        if warning := _compare_with_guessing(self.rows, self.run, fewest=1 if measured.step >= self.total else 2):
+            print(f"{self.folder.name} does not learn: {warning}", flush=True)
 
     def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
         """Write the record and close the W&B run."""
+        reason = reason or _compare_with_guessing(self.rows, self.run, fewest=1)
         summary: dict[str, Any] = {
             "run_id": self.folder.name,
             "config_hash": self.run.hash,

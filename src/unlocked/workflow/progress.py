@@ -28,6 +28,7 @@ TICK = 1.0  # seconds between two looks at the jobs
 DRAWING = 1.0  # estimated core seconds for a figure or table
 MEMORY = 120.0  # least seconds over which the speed is measured
 LOGGED = re.compile(rb"^\S+ (\d+)/(\d+) ", re.MULTILINE)  # a line that `tracking.Recorder` prints after an evaluation
+_NOT_LEARNING = re.compile(rb"^\S+ does not learn: .*", re.MULTILINE)  # a line that may follow it
 TAIL = 4000  # bytes at the end of a log that are searched for the last evaluation
 SHOWN = 2  # maximum number of runs named in a line
 FAILURES = 10  # maximum number of failed jobs that are named
@@ -80,6 +81,7 @@ class Progress:
         self.speed = Speed(self._busy, max(self.estimates.values(), default=0.0))
         self.took: dict[str, float] = {}  # the runs that are done, with the seconds after which they were seen to be
         self.failed: dict[Any, str] = {}  # names by job
+        self._warned: set[str] = set()  # runs that were reported not to learn
         self._ended = threading.Event()
 
     def start(self, bar: bool = True) -> None:
@@ -119,6 +121,11 @@ class Progress:
                     STATUS.clear()
                     say(f"{self.failed[job]} failed" + "".join(f": see {path}" for path in job.log))
         running = dict(self.running())
+        for name in running.keys() - self._warned:
+            if self.estimates[name] > MEMORY and (warning := self._find_warning(name)):  # short ones are counted later
+                self._warned.add(name)
+                STATUS.clear()
+                say(warning)
         self.speed.observe(time.time() - self.started, self._work_done(running))
         return running
 
@@ -183,8 +190,10 @@ class Progress:
         done = [f"trained {plural(len(self.took), 'run')}"] * bool(self.estimates)
         done += [f"built {self.drawn} of {self.items} figures and tables"] * bool(self.items)
         missing = [job.rule.name for job in self._drawings if not self.call.workflow.dag.finished(job)]
+        stuck = [name for name in self.took if self._find_warning(name)]
         parts = [
             f"{' and '.join(done) or 'ended'} in {human_time(time.time() - self.started)}",
+            f"{plural(len(stuck), 'run')} ended above the loss of guessing, such as {stuck[0]}" if stuck else "",
             f"{plural(len(self.failed), 'job')} failed" * bool(self.failed),
             f"not built: {', '.join(missing[:4])}{f' and {len(missing) - 4} more' * (len(missing) > 4)}"
             * bool(missing),
@@ -211,11 +220,22 @@ class Progress:
         """Yield the runs that are being trained, with the fraction of their steps that is done."""
         jobs = _single_jobs(self.call.workflow.scheduler.running)
         for name in sorted({job.wildcards.run for job in jobs if job.rule.name in self.call.rules} - {*self.took}):
-            log = self.call.folder(name).parent / "logs" / f"{name}.log"
-            with suppress(FileNotFoundError), log.open("rb") as file:  # without a log, it waits in a cluster's queue
-                file.seek(max(0, log.stat().st_size - TAIL))
-                found = LOGGED.findall(file.read())
+            if (tail := self._read_log(name)) is not None:
+                found = LOGGED.findall(tail)
                 yield name, max((min(1.0, int(step) / max(1, int(total))) for step, total in found[-1:]), default=0.0)
+
+    def _read_log(self, name: str) -> bytes | None:
+        """Return the end of a run's log, or None if it has none yet because it waits in a cluster's queue."""
+        log = self.call.folder(name).parent / "logs" / f"{name}.log"
+        with suppress(FileNotFoundError), log.open("rb") as file:
+            file.seek(max(0, log.stat().st_size - TAIL))
+            return file.read()
+        return None
+
+    def _find_warning(self, name: str) -> str:
+        """Return the line by which a run says after its latest evaluation that it does not learn, if there is one."""
+        found = _NOT_LEARNING.search(LOGGED.split(self._read_log(name) or b"")[-1])
+        return found[0].decode(errors="replace") if found else ""
 
     def left(self, running: dict[str, float]) -> float:
         """Estimate the remaining seconds at the speed that is observed. The last run cannot be shared among cores."""

@@ -25,7 +25,7 @@ import torch.distributed.nn.functional
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from unlocked.errors import SettingError
+from unlocked.errors import SettingError, choose
 from unlocked.gossip.compression import bits_of
 from unlocked.gossip.distributed import buffers, start
 from unlocked.gossip.distributed.averaging import LOG, Averaging
@@ -48,6 +48,8 @@ class AsyncGossip:
         graph: ring, complete, exponential, hypercube, torus, star, path or erdos_renyi; or a graph over the ranks, in
             which an edge with `weight=2` counts as two. A ring of two workers is a pair.
         rate: mean number of averagings per worker and gradient that is aimed at; slow links deliver fewer.
+        schedule: `regular`: every gradient makes the same number of averagings due, with the neighbours in turn.
+            `poisson`: random numbers and partners, as in the paper's theory.
         wait: whether steps wait for the averagings, while more than those of two gradients are due, so that
             `rate` is delivered on any link.
         compression: bits per value between hosts: 16, 8 or 4. None sends exact values.
@@ -73,6 +75,7 @@ class AsyncGossip:
         *,
         graph: str | nx.Graph = "ring",
         rate: float = 1.0,
+        schedule: str = "poisson",
         wait: bool = False,
         compression: int | None = None,
         momentum: bool = True,
@@ -93,6 +96,7 @@ class AsyncGossip:
         if wait not in (False, True):
             raise SettingError("wait", wait, "must be True or False: whether steps wait for averagings")
         bits = bits_of(compression)
+        is_regular = choose("schedule", schedule, ("regular", "poisson")) == "regular"
         group = start.Group(process_group) if _guest is None else _guest
         if workers is not None and workers < group.size:
             raise SettingError("workers", workers, f"must be at least the {group.size} that start")
@@ -107,7 +111,8 @@ class AsyncGossip:
         settings: dict[str, Any] = {"graph": start.plain(graph), "rate": rate, "momentum": momentum}
         settings |= {"strength": strength, "seed": seed}
         self._graph, constants = start.network(workers=workers or group.size, **settings)
-        group.agree(model, parameters, settings | {"workers": len(self._graph), "every": every, "compression": bits})
+        more = {"workers": len(self._graph), "every": every, "compression": bits, "schedule": schedule}
+        group.agree(model, parameters, settings | more)
         if within is not None:
             start.agree(model, parameters, settings, within)
         if self._part:  # only the first rank of a worker gossips
@@ -125,7 +130,7 @@ class AsyncGossip:
         self._joining = _guest is not None  # if so, its weights go into no mean
         self._steps = Steps(model, optimizer, self._vectors, self._advance, within, self._grow)
         try:
-            self._connect(group, rate, seed=seed, paced=wait, bits=bits)
+            self._connect(group, rate, seed=seed, paced=wait, bits=bits, fixed_count=is_regular, in_turn=is_regular)
         except BaseException:
             self._steps.close()
             raise

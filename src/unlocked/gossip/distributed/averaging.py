@@ -4,6 +4,10 @@ Each gradient makes Poisson(rate / 2) averagings due. The worker starts them, ea
 to the edge weights. On average, its neighbours start as many with it. So each edge is used at the rate that the theory
 assumes (`topology.edge_rates`), whether workers are fast or slow, and no central process has to pair workers.
 
+The regular schedule mixes better with as many averagings. With `fixed_count`, each gradient makes exactly rate / 2 due.
+With `in_turn`, the partner is the neighbour whose last averaging with this worker, whoever started it, is the oldest.
+So a worker on a ring alternates between left and right, without a common clock and without waiting for either.
+
 If the links cannot deliver so many, averagings beyond a small backlog are dropped, and `share` says which part of the
 rate is achieved. A `paced` worker drops none; its gradients wait instead.
 
@@ -29,6 +33,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 import secrets
 import select
 import socket
@@ -36,7 +41,7 @@ import threading
 import time
 import zlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -51,7 +56,7 @@ from unlocked.gossip.distributed.ledger import Ledger, wide
 from unlocked.gossip.distributed.streams import Answering, Offering, Stream, Turns
 from unlocked.gossip.distributed.vectors import Vectors
 from unlocked.gossip.distributed.wire import GONE, PROOF_SECONDS, Channel, admit, handshake, hang_up, read, start_thread
-from unlocked.gossip.schedule import communications_owed
+from unlocked.gossip.schedule import _count_evenly, communications_owed
 
 LOG = logging.getLogger("unlocked.gossip")
 BACKLOG = 2.0  # gradients whose averagings may be due before they are dropped, or the training has to wait
@@ -61,6 +66,7 @@ BUSY = b"b"
 NO = b"n"
 ERAS = 2**16  # the number in an `ASK` is that of the pair plus ERAS times the sender's `Vectors.era`
 AGAIN_MILLISECONDS = 1  # delay before the retry after a `BUSY`
+_GIVE_WAY = 0.05  # seconds after an averaging until which steps may pause for the next; no neighbour holds them longer
 SOONEST = 0.05  # seconds between two tries to reach a neighbour, at first
 LATEST = 2.0  # the same, at most
 DIAL_SECONDS = 5.0  # limit of one try
@@ -128,6 +134,8 @@ class Averaging:
         timeout: float,
         paced: bool = True,
         bits: int | None = None,
+        fixed_count: bool = False,
+        in_turn: bool = False,
     ) -> None:
         """Prepare the averagings; `connect` and `meet` or `locate` follow.
 
@@ -135,6 +143,7 @@ class Averaging:
             timeout: seconds without progress after which a neighbour is disconnected.
             paced: whether all due averagings are made, and the caller waits while `must_wait`.
             bits: per entry of a vector between hosts (see `compression`), or None for exact vectors.
+            fixed_count, in_turn: the two parts of the regular schedule, see above.
         """
         self.vectors = vectors
         self.rank = rank
@@ -161,9 +170,17 @@ class Averaging:
         self._seed = seed
         self._owed = 0  # averagings not yet left to a stream
         self._most_owed = int(BACKLOG * max(1.0, rate))
-        self._debts = communications_owed(rate / 2, seed, rank)
+        self._debts = (
+            _count_evenly(rate / 2, rank % 2 / 2) if fixed_count else communications_owed(rate / 2, seed, rank)
+        )
         self._draws = seeding.generator(seed, "partners", rank)
         self._partner = -1
+        self._last_done = -math.inf  # when the last averaging that this worker started on its host ended
+        self._in_turn = in_turn
+        # the neighbours in the order of their turns, each as often as its weight says
+        self._queue: list[int] = sorted(Counter(self._weights).elements(), key=lambda peer: (peer - rank) % len(graph))
+        if len(self._queue) > 2:  # else a dense graph would mix like a ring
+            seeding.generator(seed, "turns", rank).shuffle(self._queue)
         self._spoilt: dict[int, int] = {}  # by lost neighbour: the pair of vectors to which it may still write
         self._links: dict[int, Link] = {}
         self._ledgers: dict[int, Ledger] = {}
@@ -315,6 +332,7 @@ class Averaging:
 
     def after_step(self, step: Callable[[], Any]) -> Any:
         """Call `step`, which updates the vectors, and start the averagings that it makes due. Return its result."""
+        self._give_way()
         with self.vectors.locked():
             result = step()
             begun = time.thread_time()
@@ -325,6 +343,16 @@ class Averaging:
             self._look()
             self.useful_cpu += time.thread_time() - begun
         return result
+
+    def _give_way(self) -> None:
+        """Pause for a moment if averagings on this host are about to be dropped.
+
+        Their threads need the interpreter and a core, and get neither while steps follow each other without a break.
+        """
+        with self.changed:
+            if self._owed > self._most_owed and not self._paced:
+                left = self._last_done + _GIVE_WAY - time.monotonic()
+                self.changed.wait_for(lambda: self._owed <= self._most_owed or self.frozen, left)
 
     def _drop_backlog(self) -> None:
         """Drop the due averagings that the links have not kept up with."""
@@ -437,10 +465,29 @@ class Averaging:
         """Count an averaging of a stream. `seconds` since this worker asked for it, or None if the neighbour did."""
         self.vectors.count(distance)
         if seconds is None:
-            self.answered[peer] += 1
+            self._count_answered(peer)
         else:
             self._count_own(self._links[peer], seconds)
         self.changed.notify_all()
+
+    def _count_answered(self, peer: int) -> None:
+        self.answered[peer] += 1
+        self._end_turn(peer)
+        if self._in_turn and self._partner == peer and not self._waiting:  # it was `BUSY` asking this worker
+            self._partner = -1
+
+    def _end_turn(self, peer: int) -> None:
+        self._queue.remove(peer)
+        self._queue.append(peer)
+
+    def _choose_partner(self, reachable: Collection[int]) -> int:
+        """Return the neighbour whose turn it is, or one that is drawn in proportion to the edge weights."""
+        if self._in_turn:
+            peer = next(peer for peer in self._queue if peer in reachable)
+            self._end_turn(peer)
+            return peer
+        choices = [peer for peer in sorted(reachable) for _ in range(self._weights[peer])]
+        return choices[int(self._draws.integers(len(choices)))]
 
     def _count_own(self, link: Link, seconds: float) -> None:
         self.asked[link.peer] += 1
@@ -459,8 +506,7 @@ class Averaging:
                 self._owed = min(self._owed, self._most_owed)
                 return
             if self._partner not in links:
-                choices = [peer for peer in sorted(links) for _ in range(self._weights[peer])]
-                self._partner = choices[int(self._draws.integers(len(choices)))]
+                self._partner = self._choose_partner(links)
             link = links[self._partner]
             if link.stream is not None:
                 link.stream.ask()
@@ -576,7 +622,7 @@ class Averaging:
         if idle and part and link.theirs is not None:
             self.vectors.answer(*link.theirs.pair(pair))
             self._say(link, DONE, pair)
-            self.answered[link.peer] += 1
+            self._count_answered(link.peer)
         else:
             self._say(link, BUSY if part else NO, pair)
         self._next()
@@ -588,7 +634,8 @@ class Averaging:
             return
         with self.changed:
             self.vectors.average(*waiting.pair)
-            self._count_own(link, time.monotonic() - waiting.begun)
+            self._last_done = time.monotonic()
+            self._count_own(link, self._last_done - waiting.begun)
             self._owed = max(0, self._owed - 1)
             self._waiting = None
             self._partner = -1

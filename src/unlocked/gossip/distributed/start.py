@@ -126,7 +126,9 @@ def agree(model: nn.Module, parameters: list[Tensor], settings: Any, group: dist
     for rank, (theirs, host) in enumerate(told):
         if theirs != told[0][0]:
             raise SettingError(
-                "rank", rank, "differs from rank 0 in model, graph, rate, momentum, strength, compression or seed"
+                "rank",
+                rank,
+                "differs from rank 0 in model, graph, rate, momentum, strength, schedule, compression or seed",
             )
         if host != told[0][1] and INTERFACE not in os.environ:
             raise SettingError(INTERFACE, None, "must name a network interface, with processes on several machines")

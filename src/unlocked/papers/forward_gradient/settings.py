@@ -12,7 +12,7 @@ from typing import ClassVar
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, targets
 from unlocked.forward_gradient.guesses import DISTRIBUTIONS
-from unlocked.forward_gradient.method import MODES, SPACES, Method
+from unlocked.forward_gradient.method import _CUTOFFS, MODES, SPACES, Method
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (
     MOST,
@@ -331,6 +331,12 @@ class Projected(Trained):
     span: bool = setting(
         False, "project every sample's target on the span of the batch's guesses; needs space = activity", later=True
     )
+    span_cutoff: str = setting(
+        "rounding",
+        "the span loses only rounding errors, or also its weak directions, as in the released code",
+        names=_CUTOFFS,
+        later=True,
+    )
 
     def check(self) -> None:
         if self.averaged is None:
@@ -347,6 +353,7 @@ class Projected(Trained):
             per_block=self.per_block,
             mode=self.mode,
             span=self.span,
+            span_cutoff=self.span_cutoff,
         )
 
     @property

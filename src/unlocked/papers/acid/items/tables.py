@@ -374,9 +374,9 @@ def averagings_between_gradients(run: Mapping[str, Any]) -> np.ndarray:
     clock = cluster.read_clock(run)
     graph = topology.build(run["graph"], int(run["workers"]), run["seed"])
     gradients = int(run["counts.gradients"])
-    return np.bincount(
-        between_gradients(schedules.PAIRINGS[run["pairing"]](graph, run["rate"], gradients, run["seed"], clock))
-    )
+    regular = {name: True for name in ("fixed_count", "in_turn") if run[name]}
+    events = schedules.PAIRINGS[run["pairing"]](graph, run["rate"], gradients, run["seed"], clock, **regular)
+    return np.bincount(between_gradients(events))
 
 
 def between_gradients(events: schedules.Schedule) -> np.ndarray:

@@ -112,12 +112,12 @@ class Worker:
         self.streams = common.streams_of(run, self.data)
         self.vectors = Vectors(self.start.to(device), gossip.constants_of(run), gossip.dynamics_of(run), self.changed)
         graph = nx.empty_graph(run.workers)
-        rate = 0.0
+        schedule: dict[str, Any] = {"rate": 0.0}
         if isinstance(run, Gossip):
             graph = topology.build(run.graph, run.workers, run.seed)
-            rate = run.rate
+            schedule = {"rate": run.rate, "fixed_count": run.fixed_count, "in_turn": run.in_turn}
         self.averaging = Averaging(
-            self.vectors, graph, self.number, rate=rate, seed=run.seed, key=self.key, timeout=runtime.timeout
+            self.vectors, graph, self.number, seed=run.seed, key=self.key, timeout=runtime.timeout, **schedule
         )
         model = common.build_model(run, self.data)
         # The network's parameters are views of `vectors.read`, the copy of x at which gradients are computed. Autograd
