@@ -16,6 +16,6 @@ validation:
 nav:
   - index.md
   - Results: [gallery.md, results.md, verdicts.md, costs.md, differences.md, artifact.md]
-  - Use: [install.md, data.md, cluster.md, tracking.md]
+  - Use: [install.md, cells.md, data.md, cluster.md, tracking.md]
   - Methods: [async_gossip.md, forward_gradient.md]
   - Reference: [design.md, settings.md]

@@ -153,7 +153,7 @@ def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path
     first, *lines = [
         line.partition(" #")[0].strip() for text in blocks(ROOT / "README.md", "") for line in text.splitlines()
     ]
-    lines += [line for line in commands(ROOT / "README.md") if line not in lines]
+    lines += [line for line in commands(ROOT / "README.md") if line not in lines and "device=cuda" not in line]
     assert "pip install ." in lines
     subprocess.run(first.replace("<this repository>", shlex.quote(str(ROOT))), shell=True, cwd=tmp_path, check=True)
     clone = tmp_path / "unlocked"

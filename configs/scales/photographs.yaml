@@ -66,7 +66,7 @@ acid:
     table_5: { <<: *large, note: "" }
     table_6:
       <<: *perceptron
-      note: Times and counts depend on the clocks, not on the net.
+      note: Ours are of a far shorter training, so only the ratios below the table can be compared with the paper's.
       needs:
         - grid: { method: allreduce, workers: 64 }
         - grid: { method: [baseline, acid], graph: exponential, workers: 64 }
@@ -321,6 +321,10 @@ forward_gradient:
     fashion_mnist: { data.name: fashion_mnist }
     imagenette: { data.name: imagenette, data.size: 64 }
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
+    auxiliary_cost:
+      note: >
+        These auxiliary nets shrink with the net. In the papers' tables at this scale they have the paper's size instead,
+        and a cnn or an mlp on each of 8 blocks costs more than the net itself.
     auxiliary_width:
       regimes: [one_rate]
       needs:

@@ -16,6 +16,8 @@ _READING = ["data.name", "data_copies", "data.size", "data.train_limit", "data.t
 
 def name_copies(runs: pd.DataFrame) -> pd.Series:
     """Return the name of each run's copy, for the runs whose data set occurs in several copies."""
+    if "data_checksum" not in runs or runs["data_checksum"].nunique() < 2:
+        return pd.Series(dtype=object)
     known = runs.reindex(columns=[*_READING, "data_checksum"]).dropna(subset="data.name").astype(object)
     known = known.where(known.notna(), "")
     is_ambiguous = known.groupby(_READING, sort=False)["data_checksum"].transform("nunique") > 1

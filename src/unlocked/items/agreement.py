@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pandas as pd
@@ -44,16 +44,22 @@ def measure_agreement(context: Context) -> pd.DataFrame:
     cells = cells.assign(published=cells["published"].astype(float), published_deviation=deviations)
     preferred = (cells["data.name"] != pd.Series(our_data, dtype=object)).sort_values(kind="stable").index
     cells["counted"] = ~cells["run_ids"][preferred].duplicated() & (cells["runs"] + cells["diverged"] > 0)
-    known = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))
     orderings = [0] * len(cells)
     reproduced = [0] * len(cells)
+    for better, lead in _list_orderings(cells):
+        orderings[better] += 1
+        reproduced[better] += lead > 0
+    return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced, our_data=our_data)
+
+
+def _list_orderings(cells: pd.DataFrame) -> Iterator[tuple[int, float]]:
+    """Yield for each clearly ordered pair the row of the cell that the paper finds better, and its lead in our runs."""
+    deviations = cells["published_deviation"]
+    known = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))
     for _, table in known.groupby(["item", "data.name"]):
         for better, worse in itertools.permutations(table.itertuples(), 2):
-            gap = round(better.published - worse.published - better.spread - worse.spread, 6)
-            if gap > 0:
-                orderings[better.Index] += 1
-                reproduced[better.Index] += better.score > worse.score
-    return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced, our_data=our_data)
+            if round(better.published - worse.published - better.spread - worse.spread, 6) > 0:
+                yield better.Index, better.score - worse.score
 
 
 def correlate_ranks(cells: pd.DataFrame) -> float:

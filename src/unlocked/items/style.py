@@ -98,7 +98,10 @@ def shared_legend(figure: Figure, columns: int) -> None:
 def legends_below(axes: Iterable[Axes], columns: int | Sequence[int] = 2) -> None:
     """Add a legend below each panel. `columns` is the number of columns for all legends, or one number for each."""
     for ax, count in zip(axes, itertools.repeat(columns) if isinstance(columns, int) else columns, strict=False):
-        ax.legend(loc="upper center", bbox_to_anchor=(0.5, -0.22), ncols=count, columnspacing=1.0)
+        if ax.has_data():
+            ax.legend(loc="upper center", bbox_to_anchor=(0.5, -0.22), ncols=count, columnspacing=1.0)
+        else:
+            ax.text(0.5, 0.5, "not run", transform=ax.transAxes, ha="center", va="center")
 
 
 def sequence(count: int) -> list[Any]:

@@ -11,11 +11,11 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked._utils.units import join_words, plural
+from unlocked._utils.units import plural
 from unlocked.analysis import claims
 from unlocked.analysis.inference import FEWEST
 from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
-from unlocked.items.agreement import correlate_ranks
+from unlocked.items.agreement import _list_orderings, correlate_ranks
 from unlocked.items.context import data_titles
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
@@ -31,24 +31,33 @@ from unlocked.store import archive
 Scales = Mapping[str, Sources]  # the shipped results, by scale
 Part = dict[str, Any]  # of a claim, from `claims.by_claim`
 DATA = {MANUAL_SCALE: "CIFAR-10", "reduced": "Fashion-MNIST"}  # the shipped scales, with their main data sets
-TOPICS = {  # the papers' claims in a few words, the most important first
-    "A7": "the gain on large rings",
-    "A2": "the match with twice the communication",
-    "A5": "the time saved per epoch (simulated)",
-    "A11": "the baseline's lead over all-reduce",
-    "A13": "uniform pairing",
-    "A14": "the communication counts",
-    "A12": "the higher loss with more workers",
-    "B1": "the lead of local guesses over noise",
-    "B4": "the gap to backpropagation",
-    "B8": "the lead of weights over activities",
-    "B13": "the alignment of guess and target",
-    "B9": "the lead of 8 over 16 blocks",
-    "B5": "the rank of NTK guesses",
-    "B14": "the effect of width",
-    "B10": "the effect of depth on noise",
-    "B11": "the intermediate target",
-    "B12": "the span",
+TOPICS = {  # the papers' claims as short sentences, the most important first
+    "A7": "A²CiD² is more accurate than plain gossip on large rings",
+    "A2": "A²CiD² trains as well as plain gossip that communicates twice as often",
+    "A5": "An epoch is faster than with all-reduce",
+    "A11": "Gossip on the complete graph is more accurate than all-reduce",
+    "A13": "Neighbours are paired about equally often",
+    "A14": "It needs no more messages than accelerated synchronous methods",
+    "A12": "More workers raise the loss",
+    "B1": "Local guesses beat random ones",
+    "B4": "Backpropagation is still better",
+    "B8": "Guessing the gradient of weights beats guessing that of activations",
+    "B13": "Guesses are only weakly aligned with the true gradient",
+    "B9": "Eight blocks beat sixteen",
+    "B5": "Guesses from untrained nets beat random ones",
+    "B14": "Width helps local guesses and harms random ones",
+    "B10": "With random guesses, deeper blocks are worse",
+    "B11": "The next block's loss is the worst target",
+    "B12": "All guesses of a batch together beat a single one",
+}
+_UNTRAINED = ("A5", "A13", "A14")  # claims that a time model, a schedule or a formula decides
+_COMPUTED = "only computed or simulated"
+_RULES: dict[str, tuple[str, Callable[[pd.DataFrame], pd.Series]]] = {  # by paper: a score for cells without training
+    "acid": ("fewer workers are better", lambda cells: -cells["workers"]),
+    "forward_gradient": (
+        "backpropagation > local > NTK and random",
+        lambda cells: cells["guess"].map({"global": 2, "local": 1}).fillna(0),
+    ),
 }
 IN_PART = "no verdict yet, but holds where run"
 OUTCOMES = {  # what the README calls the verdict on a claim that was judged
@@ -79,20 +88,21 @@ def _name_claim(name: str, sources: Sources) -> str:
     planned = sources.plan.claims.get(name)
     nets = {run.get("model.name") for run in planned.runs.values()} if planned else set()
     topic = TOPICS.get(name, f"claim {name}")
-    return topic + " (perceptron)" * (nets == {"mlp"} and not topic.endswith(")"))
+    return topic + " (perceptron)" * (nets == {"mlp"} and name not in _UNTRAINED)
 
 
 def sum_up_claims(sources: Sources, paper: str) -> str:
-    """Return a line on which of a paper's claims were reproduced, and which not."""
+    """Return a list of which of a paper's claims were reproduced and which not, the disagreements first."""
     judged = _read_claims(sources)
-    groups: dict[str, list[str]] = {outcome: [] for outcome in (*OUTCOMES.values(), IN_PART, claims.FEW_SEEDS, OPEN)}
+    order = (OUTCOMES[NOT_SUPPORTED], OUTCOMES[claims.INCONCLUSIVE], OUTCOMES[SUPPORTED], _COMPUTED, IN_PART)
+    groups: dict[str, list[str]] = {outcome: [] for outcome in (*order, claims.FEW_SEEDS, OPEN)}
     for name in dict.fromkeys([*TOPICS, *judged]):
         if name in judged and (judged[name][0]["paper"], judged[name][0]["kind"]) == (paper, "published"):
-            groups[_name_outcome(judged[name])].append(_name_claim(name, sources))
-    if (more := len(groups[OPEN]) - MOST_OPEN) > 1:
-        groups[OPEN][MOST_OPEN:] = [f"{more} more claims"]
-    listed = [(outcome, join_words(names)) for outcome, names in groups.items() if names]
-    return " ".join(f"**{outcome.capitalize()}:** {names}." for outcome, names in listed)
+            is_computed = name in _UNTRAINED and judged[name][0]["claim_verdict"] == SUPPORTED
+            groups[_COMPUTED if is_computed else _name_outcome(judged[name])].append(_name_claim(name, sources))
+    if len(groups[OPEN]) > MOST_OPEN:
+        groups[OPEN] = [plural(len(groups[OPEN]), "claim")]
+    return "\n".join(f"- **{outcome.capitalize()}:** {'. '.join(names)}." for outcome, names in groups.items() if names)
 
 
 def _describe_ours(sources: Sources, found: Iterable[Comparison]) -> str:
@@ -181,25 +191,37 @@ def write_item(scales: Scales, scale: str, name: str) -> str:
     return f"{title}. {shown['caption'].partition('. ')[0].removesuffix('.')}.\n\n{format_item(shown, link)}"
 
 
+def _count_run(cells: pd.DataFrame) -> str:
+    return f"{(cells['runs'] + cells['diverged'] > 0).sum()} of {len(cells)}"
+
+
+def _write_coverage(scales: Scales) -> str:
+    """Return a sentence on how many of the published accuracies have a shipped run."""
+    cells = pd.concat(scales[MANUAL_SCALE].table(f"{paper}/agreement.csv") for paper in PAPERS)
+    return (
+        f"**The results below cover {_count_run(cells)} published accuracies, all with smaller nets than the papers'.**"
+    )
+
+
+def _rate_agreement(cells: pd.DataFrame) -> list[str]:
+    """Return the rank correlation of the column `ours`, and how many clear orderings it has; a tie counts half."""
+    rho = correlate_ranks(cells)
+    leads = [lead for _, lead in _list_orderings(cells)]
+    right = sum((lead > 0) + (lead == 0) / 2 for lead in leads)
+    return [NONE if pd.isna(rho) else f"{rho:.2f}".replace("-", "−"), f"{right:g} of {len(leads)}"]
+
+
 def write_agreement(scales: Scales) -> str:
-    """Return for each paper how many of its accuracies were run, and how well they agree."""
+    """Return how many of each paper's accuracies were run and how well they agree, beside a rule without training."""
     sources = scales[MANUAL_SCALE]
     rows = []
     for key, paper in PAPERS.items():
-        item = sources.plan.item(f"{key}_agreement")
+        link = link_item(sources.plan.item(f"{key}_agreement"), sources)
         cells = sources.table(f"{key}/agreement.csv")
-        rho = correlate_ranks(cells)
-        nets = dict.fromkeys(costs.kind_of_training(sources.plan.runs[name]) for name in item.runs if key == "acid")
-        rows.append(
-            [
-                f"[{paper.short}]({link_item(item, sources)}.png)",
-                join_words(nets or ["ResNet-18"]),
-                f"{(cells['runs'] + cells['diverged'] > 0).sum()} of {len(cells)}",
-                NONE if pd.isna(rho) else f"{rho:.2f}".replace("-", "−"),
-                f"{cells['reproduced'].sum()} of {cells['orderings'].sum()}",
-            ]
-        )
-    return format_table(["paper", "our nets", "cells run", "rank correlation", "clear orderings reproduced"], rows)
+        rule, score = _RULES[key]
+        rows.append([f"[{paper.short}]({link}.png), our runs", _count_run(cells), *_rate_agreement(cells)])
+        rows.append([f'the rule "{rule}"', "the same", *_rate_agreement(cells.assign(ours=score(cells)))])
+    return format_table(["ranked by", "cells", "rank correlation", "clear orderings right"], rows)
 
 
 def _tabulate_parts(parts: Iterable[Part], *, published: bool) -> str:
@@ -299,7 +321,7 @@ def plan_route(sources: Sources) -> dict[str, tuple[Run, float, Comparison]]:
 
 
 def write_route(scales: Scales) -> str:
-    """Return the commands with which reviewers train the main runs again on two cores, and what to expect."""
+    """Return the commands with which reviewers train some short runs again on two cores, and what to expect."""
     sources = scales[MANUAL_SCALE]
     route = plan_route(sources)
     cores: list[dict[str, float]] = [{}, {}]  # minutes by run
@@ -309,13 +331,14 @@ def write_route(scales: Scales) -> str:
     lines = ["python3 reproduce.py data cifar10"]
     lines += [f".venv/bin/unlocked train {where} --runs \\\n    {' '.join(core)} &" for core in cores if core]
     lines += ["wait", f".venv/bin/unlocked runs {where} --against paper_figures/{MANUAL_SCALE}/runs.csv"]
-    rows = [(label, one.ours, one.published, f"{minutes:.0f}") for label, (_, minutes, one) in route.items()]
-    table = format_table(["test accuracy (%)", "ours, over seeds", "*published*", "minutes of one run"], rows)
+    rows = [(label, one.ours, f"{minutes:.0f}") for label, (_, minutes, one) in route.items()]
+    table = format_table(["test accuracy (%)", "ours, over seeds", "minutes of one run"], rows)
     took = f"On our two cores, this takes {max(sum(core.values()) for core in cores):.0f} minutes."
     return "\n".join(["```", *lines, "```", "", took, "", table])
 
 
 WRITERS: dict[str, Callable[..., str]] = {  # by the first word of the marker
+    "coverage": _write_coverage,
     "headline": write_headline,
     "accuracies": write_accuracies,
     "rates": write_rates,

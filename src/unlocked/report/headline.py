@@ -13,8 +13,10 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils.units import format_fraction, join_words
+from unlocked.items._copies import find_other_copies
 from unlocked.items.cell import TableCell, matches
 from unlocked.items.comparison import NOT_RUN
+from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning.config import RunFactory
@@ -56,9 +58,9 @@ class Comparison:
 
     @property
     def published(self) -> str:
-        """The paper's value, in italics."""
+        """The paper's value, in italics; a dash if that is of another experiment than ours."""
         value = " ± ".join(filter(None, (self.cell.value, self.cell.deviation)))
-        return f"*{value}*" + f" ({self.their_note})" * bool(self.their_note)
+        return NONE if self.their_note else f"*{value}*"
 
 
 def format_mean(values: pd.Series) -> str:
@@ -69,9 +71,12 @@ def format_mean(values: pd.Series) -> str:
 
 
 def compare_runs(sources: Sources, cell: TableCell, runs: Iterable[Run]) -> Comparison:
-    """Return a cell with those of the runs that are finished."""
+    """Return a cell with those of the runs that are finished, on one copy of their data."""
     known = sources.runs
-    finished = tuple(run for run in runs if run.id in known.runs.index)
+    groups = {run: run.group for run in runs if run.id in known.runs.index}
+    ids = [run.id for run in groups]
+    others = find_other_copies(known.runs.loc[ids], pd.Series([*groups.values()], ids), sources.frames.runs.index)
+    finished = tuple(run for run in groups if run.id not in others)
     rows = known.runs.reindex(index=[run.id for run in finished], columns=["test_accuracy", "diverged"])
     return Comparison(cell, finished, 100 * rows["test_accuracy"][~rows["diverged"].astype(bool)].astype(float))
 
@@ -123,8 +128,8 @@ def compare_short(sources: Sources, changes: Mapping[str, Any] | None = None) ->
 def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:
     """Return the main methods in 8 blocks with their labels.
 
-    The paper prints noise with the global target only for 16 blocks. It is listed at the paper's learning rate, and at
-    that of backpropagation if it was run with this.
+    The paper prints noise with the global target only for 16 blocks. These come last. In 8 blocks, noise is listed
+    at the paper's learning rate and at that of backpropagation.
     """
     paper = "forward_gradient"
     cells = {label: _find_cell(sources, paper, own) for label, own in FORWARD_METHODS.items()}
@@ -136,7 +141,8 @@ def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:
         for rate in dict.fromkeys([build_runs(sources, paper, experiment)[0].get("optim.lr"), usual]):
             found = compare_runs(sources, cell, build_runs(sources, paper, experiment | {"optim.lr": rate}))
             rows.append((label, replace(found, our_note=f"learning rate {rate:g}", their_note="16 blocks")))
-    return rows
+    sixteen = {f"{label}, 16 blocks": _find_cell(sources, paper, own) for label, own in NOISE.items()}
+    return rows + [(label, _compare_cell(sources, cell)) for label, cell in sixteen.items()]
 
 
 def describe_setting(runs: Sequence[Run]) -> str:

@@ -81,7 +81,8 @@ A value comes from the last of these places that sets it:
 2. `configs/<paper>/training.yaml`,
 3. `configs/<paper>/recipes.yaml`, the paper's settings for single methods, if the scale has `recipes: true`,
 4. `training` in the scale's file,
-5. the grid of a figure, table or claim. Here, a setting that the kind of run does not have is an error.
+5. `adjustments` in the scale's file,
+6. the grid of a figure, table or claim. Here, a setting that the kind of run does not have is an error.
 
 If the grid sets no learning rate, the one chosen by the scale's learning-rate sweep is used, if there is one.
 """

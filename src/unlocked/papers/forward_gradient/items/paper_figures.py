@@ -54,7 +54,7 @@ def _draw_losses(numbers: pd.DataFrame, along: str, label: str, **marks: Any) ->
 
 def _final_local_losses(context: Context) -> pd.DataFrame:
     """Return the final losses of the auxiliary net on every block but the last: of the probe, if the run has any."""
-    frames = by_method(context.frames)
+    frames = by_method(context.frames).assign(space=context.frames.column("space"))
     has_probes = frames.column("probes").notna()
     history = frames.history
     prefix = history["run"].map(has_probes.map({True: "probe_", False: "block_"}))
@@ -128,7 +128,8 @@ def local_guesses(numbers: pd.DataFrame, _: Context) -> Canvas:
         bottom.set_xlabel("epochs")
         bottom.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 5, 10]))
     axes[0, 0].set_ylabel("local loss (nats)")
-    axes[0, 0].set_ylim(bottom=0)
+    highest = numbers.loc[numbers["metric"] == "block_train_loss", "high"].max()
+    axes[0, 0].set_ylim(0, min(axes[0, 0].get_ylim()[1], 1.3 * highest))  # a spike of a test loss would flatten all
     axes[1, 0].set_ylabel("cosine of guess and target")
     handles, labels = axes[0, 0].get_legend_handles_labels()
     handles += [Line2D([], [], color="0.3", linewidth=1.1, linestyle=line) for line in ("-", ":")]

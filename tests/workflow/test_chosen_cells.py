@@ -1,0 +1,299 @@
+"""Tests asking for cells by what they are, budgets of hours, and drawing from the runs that there are."""
+
+import json
+import pkgutil
+import re
+import shlex
+import shutil
+from dataclasses import replace
+
+import pandas as pd
+import pytest
+
+from flow import finish, snakemake
+from unlocked import cli
+from unlocked.errors import SettingError
+from unlocked.items.agreement import measure_agreement
+from unlocked.planning import migrations
+from unlocked.planning._selection import select_cells
+from unlocked.planning.config import SCALES
+from unlocked.planning.plan import Plan
+from unlocked.report import build, redraw, runs_table
+from unlocked.report.sources import FIGURES, Sources
+from unlocked.store import archive, integrity, provenance, record
+from unlocked.store._inventory import Inventory
+from unlocked.tracking import reports
+from unlocked.workflow._choice import TURNS, Request, choose_runs
+from unlocked.workflow.rules import Setup
+
+TABLE = "forward_gradient_table_6"
+MISSING = f"{TABLE} model.name=resnet18_8 auxiliary=mlp"
+SHIPPED = f"{TABLE} model.name=resnet18_8 auxiliary=linear"
+ORIGINAL = {"copies": "", "checksum": "0" * 64}
+
+
+@pytest.fixture(scope="module")
+def plans():
+    return {scale: Plan(scale) for scale in SCALES}
+
+
+@pytest.fixture
+def plan(plans):
+    return plans["photographs"]
+
+
+@pytest.fixture
+def pretend(plan, results):
+    """Return a function that records a run with an accuracy of 12.3 %, and otherwise the results of a shipped one."""
+    ((line, history),) = archive.read(FIGURES / "photographs" / "runs.zip", runs_of(plan, SHIPPED))
+
+    def write(run, seconds=None, **data):
+        made = line["summary"]["provenance"] | provenance.describe_process() | {"code": run.code, "pieces": run.pieces}
+        summary = line["summary"] | {"run_id": run.id, "config_hash": run.hash, "metrics": {"test_accuracy": 0.123}}
+        summary |= {"provenance": made | {"data": made["data"] | data}}
+        summary |= {"durations": {"wall_seconds": seconds or run.estimate().seconds}}
+        record.write(integrity.folder_of(results, run), run, history, summary)
+
+    return write
+
+
+def runs_of(plan, selection):
+    return {name: plan.possible_runs[name] for one in select_cells(plan, selection) for name in one.runs}
+
+
+def choose(plan, results, **request):
+    return choose_runs(plan, Inventory(plan, results, results), Request(**request))
+
+
+def draw(plan, results, name=TABLE):
+    files = {path.suffix: path for path in redraw.build(plan.item(name), plan, results, results.parent / "figures")}
+    return pd.read_csv(files[".csv"]), files[".md"].read_text()
+
+
+@pytest.mark.parametrize("scale", SCALES)
+def test_every_cell_and_curve_can_be_asked_for(plans, scale):
+    cells = select_cells(plans[scale], "")
+    assert len(cells) == 510
+    assert all(one.runs for one in cells)
+    assert all(curve.possible for item in plans[scale].items.values() for curve in item.curves)
+
+
+def test_quick_leaves_nothing_out(plans):
+    assert all(one.cell.runs for one in select_cells(plans["quick"], ""))
+    assert not any(item.left_out for item in plans["quick"].items.values())
+
+
+def test_the_words_of_a_cell_select_it_alone(plan):
+    figures = " ".join(name for name, item in plan.items.items() if item.curves)
+    for one in (*select_cells(plan, ""), *select_cells(plan, figures)):
+        assert {found.cell.possible for found in select_cells(plan, one.words)} == {one.cell.possible}, one.words
+
+
+@pytest.mark.parametrize(
+    "words", ["workers=32,64 graph=ring", "workers=[32, 64.0] graph='Ring'", "workers = 32 workers=64 graph=ring"]
+)
+def test_spellings_of_a_selection(plan, words):
+    values = [one.cell.value for one in select_cells(plan, f"acid_table_4 {words}")]
+    assert values == ["93.95", "91.90", "94.61", "93.08"]
+
+
+def test_a_cell_outside_the_grids_has_the_setting_of_its_table(plan):
+    (there,) = runs_of(plan, "acid published=93.08 seed=0").values()
+    (other,) = runs_of(plan, "acid published=94.56").values()
+    assert other == replace(there, graph="exponential", workers=32)
+
+
+@pytest.mark.parametrize(
+    ("settings", "told"),
+    [
+        ({"cells": "forward_gradient_table_8 width=0.5"}, "'width': must be one of .*model.width"),
+        ({"cells": "forward_gradient_table_8 model.width=1"}, "must be one of 0.5, 2, 4"),
+        ({"cells": "acid_tabel_4"}, "must be one of acid_table_4"),
+        (
+            {"cells": "acid_table_4 method=acid graph=complete"},
+            "nearest is 'acid_table_4 method=baseline graph=complete'",
+        ),
+        ({"cells": "acid_table_4 seed=7"}, r"have the seeds \[0\]"),
+        ({"cells": "acid_strength"}, "build it as a target"),
+        ({"cells": None}, "must name a table"),
+        ({"hours": 0}, "hours = 0"),
+        ({"hours": 1, "reuse": "shipped"}, "leave it out"),
+        ({"again": True}, "cells or hours"),
+    ],
+)
+def test_what_cannot_work_gets_one_line(settings, told):
+    with pytest.raises(SystemExit, match=rf"^unlocked: .*{told}.*$"):
+        Setup.read_or_exit(settings)
+
+
+def test_too_few_hours_name_enough(plan, results):
+    with pytest.raises(SettingError, match="is too little") as refusal:
+        choose(plan, results, hours=0.001)
+    assert len(choose(plan, results, hours=float(str(refusal.value).rpartition("=")[2])).runs) == 1
+
+
+def test_hours_keep_their_order_and_go_on(plans, results, pretend):
+    plan = plans["gpu"]
+    everything = choose(plan, results, hours=1e6).runs
+    turns = [next(k for k, turn in enumerate(TURNS) if line.startswith(turn)) for line in everything.values()]
+    assert turns == sorted(turns)
+    assert turns.count(0) == 9
+    assert {*everything} >= {*plan.default_runs}
+    seconds = {name: plan.possible_runs[name].estimate().seconds for name in everything}
+    firsts = [own for own, turn in zip(seconds.values(), turns, strict=True) if turn == 1]
+    assert firsts == sorted(firsts)
+    today = choose(plan, results, hours=30, at_once=2, cells="forward_gradient").runs
+    assert 50 < sum(map(seconds.get, today)) / 3600 <= 60
+    for name in today:
+        pretend(plan.possible_runs[name])
+    tomorrow = choose(plan, results, hours=30, cells="forward_gradient").runs
+    assert tomorrow
+    assert tomorrow.keys().isdisjoint(today)
+
+
+def test_costs_follow_this_machine(plan, results, pretend):
+    first, second = runs_of(plan, f"{MISSING} seed=0,1").values()
+    pretend(first, seconds=10 * first.estimate().seconds)
+    assert Inventory(plan, results, results).estimate_seconds(second.id) == pytest.approx(
+        10 * second.estimate().seconds, abs=1
+    )
+
+
+def test_hours_skip_data_that_must_be_fetched_by_hand(plan, results):
+    choice = choose(plan, results, hours=100, cells="forward_gradient_table_3")
+    assert {plan.possible_runs[name].data.name for name in choice.runs} == {"cifar10"}
+    assert any("for lack of tiny_imagenet" in line for line in choice.notes)
+
+
+def test_shipped_cells_are_trained_only_on_request(plan, results):
+    assert len(choose(plan, results, cells=TABLE).runs) == 5
+    assert len(choose(plan, results, cells=TABLE, again=True).runs) == 6
+
+
+def test_a_changed_scale_keeps_the_shipped_choice_and_thinning_replaces_it():
+    def count(*changes):
+        return [len(cell.runs) for cell in Plan("photographs", changes, only=[TABLE]).item(TABLE).cells]
+
+    assert count("forward_gradient.training.optim.epochs=3") == count() == [0, 0, 1, 0, 0, 0]
+    assert count("shipped=null") == count("forward_gradient.thinning=[]") == [3] * 6
+    assert count("forward_gradient.thinning=[{when: {auxiliary: mlp}, seeds: 1}]") == [3, 1, 3] * 2
+
+
+def test_a_new_cell_stands_beside_the_shipped_ones_also_on_another_machine(plan, results, pretend, tmp_path):
+    pretend(*runs_of(plan, MISSING).values())
+    shipped = pd.read_csv(FIGURES / "photographs" / "forward_gradient" / "table_6.csv")["ours"].dropna().tolist()
+    numbers, text = draw(plan, results)
+    assert numbers["ours"].dropna().tolist() == [12.3, *shipped]
+    assert "†" not in text
+    assert "4 of 6 cells were not run" in text
+    assert re.search(r"\| +cnn \| +\*published\* \|", text)
+    packed = runs_table.write(Sources(plan, results, tmp_path), tmp_path / "mine.csv")
+    runs_table.restore(Sources(plan, tmp_path / "there", tmp_path), packed)
+    assert draw(plan, tmp_path / "there")[1] == text
+
+
+def test_runs_beyond_the_plan_are_restored(plan, results, pretend, tmp_path):
+    wider = Plan("photographs", ["seeds=[7]"], only=[TABLE])
+    pretend(*runs_of(wider, MISSING).values())
+    packed = archive.pack(Sources(wider, results, tmp_path).records, tmp_path / "mine.zip")
+    assert "--set" in runs_table.restore(Sources(plan, tmp_path / "there", tmp_path), packed)
+    assert len(Sources(wider, tmp_path / "there", tmp_path).records) == 1
+
+
+@pytest.mark.parametrize("data", [ORIGINAL, {"checksum": "0" * 64}])
+def test_cells_on_another_copy_are_marked(plan, results, pretend, data):
+    pretend(
+        *runs_of(plan, "forward_gradient_table_3 data.name=cifar10 guess=ntk auxiliary=mlp space=weight").values(),
+        **data,
+    )
+    _, text = draw(plan, results, "forward_gradient_table_3")
+    assert re.findall(r"[\d.]+†", text) == ["12.3†"]
+    assert f"† Trained on CIFAR-10, {'original' if data is ORIGINAL else 'JPEG copies 00000000'}." in text
+
+
+def test_seeds_on_different_copies_are_not_averaged(plan, results, pretend):
+    pretend(*runs_of(plan, f"{SHIPPED} seed=1").values(), **ORIGINAL)
+    numbers, text = draw(plan, results)
+    assert numbers["ours"].dropna().tolist() == [12.3]
+    assert f"another copy: CIFAR-10, JPEG copies ({next(iter(runs_of(plan, SHIPPED)))})" in text
+
+
+def test_figures_are_drawn_from_any_one_curve(plan, results):
+    for item in (item for item in plan.items.values() if item.curves):
+        whole = build.context_of(item, plan, results).frames
+        for curve in (curve for curve in item.curves if curve.runs):
+            context = build.context(item.showing(curve.runs), plan, whole.where(whole.runs.index.isin(curve.runs)))
+            axes = pkgutil.resolve_name(item.config.build)(context).canvas.axes
+            assert any(ax.lines for ax in axes), (item.name, curve.settings)
+            assert not any("nan" in ax.get_title(side) for ax in axes for side in ("left", "center"))
+            assert f"{len(item.curves) - 1} of the paper's experiments" in context.caption
+
+
+def test_tables_are_drawn_without_any_run(plans, results):
+    for item in plans["paper"].items.values():
+        if item.cells and item.runs and item.config.kind == "table":
+            table = build.draw_item(item, build.context_of(item, plans["paper"], results))
+            assert table.rows[0][1] == "not run", item.name
+
+
+def test_agreement_counts_shared_runs_once(plans, results):
+    item = plans["reduced"].item("forward_gradient_agreement")
+    cells = measure_agreement(build.context_of(item, plans["reduced"], results))
+    trained = [cell.runs for cell in item.cells if cell.runs]
+    assert cells["counted"].sum() == len({*trained}) < len(trained)
+    assert not cells["orderings"][~cells["counted"]].any()
+
+
+def test_values_that_users_added_under_the_long_headers_find_their_column():
+    value = {"item": "table_3", "row": "backpropagation", "column": "CIFAR-10 (ours: scikit-learn digits), weights"}
+    assert migrations.renumber_value("forward_gradient", value)["column"] == "CIFAR-10, weights"
+
+
+@pytest.mark.parametrize("scale", SCALES)
+def test_wandb_reports_and_views_of_every_scale(plans, scale, results, pretend):
+    """The shipped scales with one more run, and the others with only that run."""
+    pretend(*runs_of(plans[scale], f"{MISSING} seed=0").values())
+    sources = Sources(plans[scale], results, results.parent / "paper_figures")
+    if plans[scale].scale.head.shipped:
+        sources = replace(sources, figures=FIGURES)
+    _, forward = reports.write(sources)
+    assert f"item:{TABLE}" in forward.read_text()
+    assert [view._to_model() for view in reports.views(sources)]
+
+
+def test_other_metrics_are_listed(capsys):
+    assert cli.main(["cells", "acid_table_6", "method=allreduce", "--scale", "photographs", "--json"]) == 0
+    rows = json.loads(capsys.readouterr().out)
+    assert [round(row["ours"]) for row in rows] == [1, 488, 488]
+    assert all("again=true" in row["command"] for row in rows)
+
+
+@pytest.mark.slow
+def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    cell = "acid_table_4 method=allreduce workers=32"  # which `acid.workers` leaves out
+    assert cli.main(["cells", cell, "--json", "--set", "acid.workers=[4]", "--runtime", "wandb=disabled"]) == 0
+    (row,) = json.loads(capsys.readouterr().out)
+    settings = tuple(shlex.split(row["command"].partition("--config")[2]))
+    done = finish(snakemake(settings=settings), tmp_path)
+    assert done.returncode == 0, done.stderr
+    (trained,) = record.load_all("results").itertuples()
+    assert [trained.run_id] == row["missing"]
+    ours = f"{100 * trained.test_accuracy:.1f}"
+    assert re.search(rf"93.7 ± 0.3 +{ours} ", done.stdout)
+
+    shutil.rmtree("paper_figures")
+    done = finish(snakemake(settings=("cells=acid_table_4 method=allreduce workers=32,64", "device=cuda:99")), tmp_path)
+    assert done.returncode == 1
+    assert re.search(
+        rf"{ours} \| +\*93.7 ± 0.3\* \| +not run", (tmp_path / "paper_figures/quick/acid/table_4.md").read_text()
+    )
+
+
+@pytest.mark.slow
+def test_a_dry_run_shows_the_choice_within_its_targets(tmp_path):
+    done = finish(snakemake("acid_table_4", "-n", settings=("hours=0.002",)), tmp_path)
+    chosen = re.findall(r"(?m)^(headline|first seed) .* (\S+)$", done.stdout)
+    assert [turn for turn, _ in chosen[:4]] == ["headline"] * 3 + ["first seed"]
+    assert {name for _, name in chosen} == {*re.findall(r"wildcards: paper=acid, run=(\S+)", done.stdout)}
+    assert f"with 2 at a time; {30 - len(chosen)} more are left" in done.stdout
