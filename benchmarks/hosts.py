@@ -202,7 +202,7 @@ class Host:
         self.folder = folder
         self.models = models
         self.images, self.labels = (part[rank :: len(job.mbit)] for part in data)
-        self.found: dict[str, Any] = {"steps": [], "models": [], "sent": [], "statistics": [], "times": []}
+        self.found: dict[str, Any] = {key: [] for key in ("steps", "losses", "models", "sent", "statistics", "times")}
 
     def run(self, namespace: str) -> None:
         delay.enter(namespace)
@@ -236,6 +236,7 @@ class Host:
         loss.backward()
         self.optimizer.step()
         self.after()
+        self.found["losses"].append(loss.item())
 
     def train(self) -> None:
         """Train until the process is ended, so that no host waits for one that has stopped; or until `average_`."""

@@ -22,6 +22,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, replace
 from itertools import product, zip_longest
+from operator import itemgetter
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -87,7 +88,7 @@ class Book:
         while missing:
             some = missing[:together]
             missing = missing[together:]
-            learns = stage in ("search", "learn")
+            learns = stage in ("search", "learn", "schedules")
             noise = torch.randn(1024, hosts.INPUTS), torch.randint(hosts.CLASSES, (1024,))
             results, cpu = hosts.run(some, self.data("train") if learns else noise, learns)
             for job, found in zip(some, results, strict=True):
@@ -149,7 +150,11 @@ def summary(job: Job, found: dict[int, Row], test: Data | None) -> Row:
     if test is not None:
         net = hosts.perceptron(job.width)
         row["accuracy"] = []
-        for vector in torch.stack([torch.stack(own["models"]) for own in found.values()]).mean(0):
+        models = torch.stack([torch.stack(own["models"]) for own in found.values()])
+        row["distance"] = round(float(models[:, 1:].var(0, correction=0).sum(1).mean()), 4)
+        row["loss"] = round(float(np.mean([np.mean(own["losses"][-50:]) for own in found.values()])), 4)
+        row["bytes"] = sum(own["sent"][-1] - own["sent"][0] for own in found.values())
+        for vector in models.mean(0):
             torch.nn.utils.vector_to_parameters(vector, net.parameters())
             row["accuracy"].append(round(100 * float((net(test[0]).argmax(1) == test[1]).float().mean()), 2))
     return row
@@ -249,6 +254,30 @@ def ratio_table(found: dict[str, dict[str, list[Row]]]) -> Iterator[Row]:
                     "averagings per gradient": round(median(rates), 2),
                     "slowest links busy": round(median(np.array(row["busy"])[slowest].mean() for row in rows), 2),
                 }
+
+
+FAST_RING = Job("gossip", (1000.0,) * 16, SECONDS, lr=0.1)
+SLOW_RING = replace(FAST_RING, mbit=LINKS["all links slow"])
+SCHEDULED = {
+    "ring of 16, fast links": FAST_RING,
+    "ring of 8, slow links": replace(SLOW_RING, lr=0.05),
+    "ring of 8, slow links, 4 bits": replace(SLOW_RING, options={"compression": 4}),
+}
+
+
+def schedule_table(book: Book) -> Iterator[Row]:
+    """Yield the regular schedule's results over those of the Poisson one, which ran beside it with the same seed."""
+    measures = {key: itemgetter(key) for key in ("bytes", "distance", "loss")}
+    measures |= {f"s to {TARGETS[1]} %": lambda row: reached(row, TARGETS[1])}
+    for case, job in SCHEDULED.items():
+        options = [job.options | {"schedule": name} for name in ("regular", "poisson")]
+        jobs = [replace(job, seed=seed, options=own) for seed in SEEDS for own in options]
+        rows = book.measure("schedules", jobs, 2 * (24 // len(job.mbit)))
+        if len(rows) == len(jobs):
+            values = {key: np.array([*map(measure, rows)]) for key, measure in measures.items()}
+            ratios = {key: np.sort(own[::2] / own[1::2]) for key, own in values.items()}
+            texts = {key: f"{median(own):.2f} ({own[0]:.2f} to {own[-1]:.2f})" for key, own in ratios.items()}
+            yield {"case": case, **texts, "CPU": max(row["cpu"] for row in rows)}
 
 
 def draw(found: dict[str, dict[str, list[Row]]], path: Path) -> None:
@@ -449,6 +478,14 @@ only every eleventh gradient. Workers then drift apart and diverge at a learning
 bits. With one slow link it is the gradients: it needs about as long as if all links were fast, so that no better use of
 the network could gain much.
 
+## Schedules
+
+The same training with `schedule="regular"`, divided by that with `"poisson"`, which all other sections use: median and
+range of three seeds. Distance is the consensus distance over the run, loss that of each host's last 50 batches. The
+learning rates are those chosen above for eight hosts and the Poisson schedule.
+
+{schedules}
+
 ## Speed
 
 Eight hosts, a million parameters, gradients of 0.2 s, no compression, links of 20 Mbit/s: a vector takes eight
@@ -492,7 +529,7 @@ and three seeds:
 
 
 def main() -> None:
-    stages = ["search", "learn", "speed", "trials", "memory", "breaks", "chaos", "rings"]
+    stages = ["search", "learn", "schedules", "speed", "trials", "memory", "breaks", "chaos", "rings"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--stages", nargs="*", choices=stages, default=stages, help="to measure (default: all)")
     parser.add_argument("--links", default="", help="learn only on links whose description starts with this")
@@ -515,6 +552,7 @@ def main() -> None:
     found = learning(book)
     tables = {"learning": learning_table(found), "ratios": ratio_table(found), **speed_tables(book)}
     tables |= {"memory": memory_table(book), "chaos": chaos_table(book), "rings": ring_table(book)}
+    tables["schedules"] = schedule_table(book)
     shown = {key: pd.DataFrame(rows).round(3).to_markdown(index=False) for key, rows in tables.items()}
     shown["trials"] = "\n".join(f"- {sentence}" for sentence in trials(book))
     page = TEXT.format(**made["hardware"], **made["versions"], **shown)

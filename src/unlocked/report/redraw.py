@@ -50,8 +50,6 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
 def _draw_numbers(item: Item, sources: Sources, path: Path, figures: Path) -> list[Path]:
     """Build an item from its shipped CSV file."""
     stem = item.stem(Path(), sources.plan.scale.name)
-    if item.curves and not sources.plan.overrides:
-        item = item.showing(sources.shipped_table.index)
     refuse_others(item, sources)
     context = builds.context(item, sources.plan, runs_without_histories(item, sources))
     numbers = output.read_numbers(path)

@@ -11,7 +11,7 @@ from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
 from unlocked.planning.config import read_yaml
-from unlocked.planning.plan import Plan
+from unlocked.planning.plan import Item, Plan
 from unlocked.store import integrity, migrations, provenance
 
 STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
@@ -30,7 +30,8 @@ class Inventory:
         self.runs = plan.possible_runs
         self.results = results
         self.recorded = list_recorded(plan, results)
-        self.packed = _shipped.read_seconds(_shipped.find_table(figures, plan.scale))
+        self._table = _shipped.find_table(figures, plan.scale)
+        self.packed = _shipped.read_seconds(self._table)
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self._folder(name), self.runs[name]))
         self._slowness = functools.cache(self._measure_slowness)
 
@@ -40,6 +41,10 @@ class Inventory:
     def has_result(self, name: str) -> bool:
         """Return whether a run needs no training: its record is valid or, without one, it was shipped."""
         return self.is_valid(name) if name in self.recorded else name in self.packed
+
+    def was_drawn(self, item: Item) -> bool:
+        """Return whether an item has files beside the packed runs. If not, these may lack the histories for it."""
+        return item.stem(self._table.parent, "").with_suffix(".json").is_file()
 
     def estimate_seconds(self, name: str) -> float:
         """Return a run's estimated time, corrected by how long finished runs took against their estimates."""

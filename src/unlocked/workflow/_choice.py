@@ -59,9 +59,8 @@ def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
     if not request.hours:  # so that `--forcerun` reaches them
         runs |= {name: "" for name in turns if name in inventory.recorded and name not in runs}
     asked = {one.item.name for one in cells} if request.cells else {item.name for item in scope if item.config.label}
-    there = {*inventory.recorded, *inventory.packed, *runs}
     touched = [item for item in scope if item.name in asked or not runs.keys().isdisjoint(item.possible_runs)]
-    items = [item.name for item in touched if _can_draw(item, there, request)]
+    items = [item.name for item in touched if _can_draw(item, inventory, runs, request)]
     return Choice(runs, items, [*notes, f"chosen: {plural(len(chosen), 'run')}{takes}{later}"], request.cells)
 
 
@@ -132,8 +131,9 @@ def _fit_budget(seconds: Mapping[str, float], request: Request) -> tuple[list[st
     return chosen, max(ends, default=0.0)
 
 
-def _can_draw(item: Item, there: set[str], request: Request) -> bool:
+def _can_draw(item: Item, inventory: Inventory, chosen: Iterable[str], request: Request) -> bool:
     """Return whether the call draws an item: the papers' from any runs, and ours, for `hours` alone, from all."""
+    there = inventory.recorded.union(chosen, inventory.packed if inventory.was_drawn(item) else ())
     if item.experiments:
         return item.config.kind == "table" or not there.isdisjoint(item.possible_runs)
     return not request.cells and there.issuperset(item.runs)
