@@ -150,3 +150,17 @@ def test_every_setting_is_documented() -> None:
             assert spec.rule.says, name
     assert "| `rate` | number | `1.0` | above 0, at most 1e+06 |" in page
     assert '| `device` | string | `"cpu"` | cpu\\|cuda' in page
+
+
+@pytest.mark.parametrize(("words", "right"), [("--runs x --change", "--set"), ("run.yaml --set", "--change")])
+def test_changes_that_would_have_no_effect_are_refused(words, right, capsys):
+    assert refusal(["train", *words.split(), "optim.lr=0.007"], capsys).endswith(right)
+
+
+def test_compiling_in_a_fresh_process(start_command, tmp_path, monkeypatch):
+    monkeypatch.setenv("TORCHDYNAMO_DISABLE", "1")  # only the way to the compiler
+    run = "{paper: forward_gradient, guess: global, data: {name: digits}, model: {width: 0.0625}, optim: {epochs: 0.1}}"
+    (tmp_path / "run.yaml").write_text(run)
+    process = start_command("train", "run.yaml", "--runtime", "compile=true", "wandb=disabled", cwd=tmp_path)
+    printed, errors = process.communicate()
+    assert "1 of 1 runs trained" in printed, errors

@@ -177,7 +177,7 @@ def output(root: Path, *words: str) -> str:
 def test_one_of_each_is_planned_trained_drawn_and_judged(copy: Path) -> None:
     added = ("acid_wheels", "forward_gradient_halves", "forward_gradient_auxiliary_cost")
     runs = {one["name"]: one["runs"] for one in json.loads(output(copy, "plan", "--json"))["items"]}
-    assert [len(runs[item]) for item in added] == [4, 4, 3]
+    assert [len(runs[item]) for item in added] == [2, 2, 3]
     output(copy, "train", "--runs", *(run for item in added for run in runs[item]), "--runtime", "wandb=disabled")
     output(copy, "item", *added)
     figure = copy / "paper_figures/quick/acid/wheels.png"

@@ -104,7 +104,7 @@ def test_settings_by_their_former_names(tmp_path: Path) -> None:
     assert config.run_id(run) == run.id
     assert plan.estimate(run) == run.estimate()
     assert train.train([], tmp_path) == []
-    assert (scale.acid.workers, config.defaults("acid", scale).optim.lr) == ((4, 16, 64), 0.02)
+    assert (scale.acid.workers, config.defaults("acid", scale).optim.lr) == ((4, 8, 16, 32, 64), 0.02)
     assert (run["optim"]["lr"], run.get("rate"), run.get("none")) == (0.02, 1.0, None)
     assert config.from_dotlist(["a.b=1"]).a.b == 1
     assert config.resolve(config.defaults("acid", scale), {"method": "allreduce", "graph": "ring"}).slug()

@@ -163,8 +163,6 @@ forward_gradient:
   adjustments: # no figure shows the curves of these runs
     - { when: { target: intermediate }, use: &final { evaluation.points: 1, measure.batches: 0 } }
     - { when: { auxiliary: predsim }, use: *final }
-    - { when: { target: local, guess: random, model.name: resnet18_16 }, use: *final }
-    - { when: { model.name: resnet18_16, model.width: [0.0625, 0.25, 0.5] }, use: *final }
   training:
     data: { name: digits, augmentation: none }
     model: { width: 0.125, init: default, auxiliaries: default }

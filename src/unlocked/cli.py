@@ -171,6 +171,10 @@ def data(arguments: argparse.Namespace) -> None:
 
 def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, list[str]]]:
     """Return the runs that `train` has to train, and the items that need each run, keyed by run id."""
+    if arguments.change and not arguments.configs:
+        raise SettingError("--change", arguments.change[0], "is for config files: runs of the plan take --set")
+    if arguments.set and (arguments.configs or arguments.list):
+        raise SettingError("--set", arguments.set[0], "is for runs of the plan: config files take --change")
     if arguments.configs:
         from unlocked.planning.config import run_from_file
 

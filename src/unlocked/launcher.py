@@ -30,6 +30,7 @@ def set_rank_variables() -> ProcessRank | None:
         env.setdefault("MASTER_ADDR", first_node(env["SLURM_STEP_NODELIST"]))
         env.setdefault("MASTER_PORT", str(20000 + (job + 1009 * step) % 20000))
         env.setdefault("RANK", env["SLURM_PROCID"])
+        env.setdefault("LOCAL_RANK", env.get("SLURM_LOCALID", "0"))
         env.setdefault("WORLD_SIZE", env["SLURM_STEP_NUM_TASKS"])
     size = int(env.get("WORLD_SIZE", 1)) if "RANK" in env else 1
     return ProcessRank(int(env["RANK"]), size) if size > 1 else None

@@ -208,3 +208,10 @@ def test_other_batch_norms_are_torch_s_own() -> None:
             found = own(images)
         torch.testing.assert_close(found, other(images))
         torch.testing.assert_close(own.state_dict(), other.state_dict())
+
+
+def test_a_batch_of_ignored_labels_has_no_slope():
+    def losses(logits):
+        return forward_mode.per_sample_losses(functional.cross_entropy, logits, torch.full((2,), -100))
+
+    assert forward_mode.derivative(losses, torch.ones(2, 3), torch.eye(2, 3)).tolist() == [0, 0]

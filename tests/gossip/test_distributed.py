@@ -26,6 +26,7 @@ from unlocked.gossip import topology
 from unlocked.gossip.distributed import rendezvous, vectors, wire
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.exchange import Memory
+from unlocked.gossip.distributed.start import _derive_key
 from unlocked.gossip.distributed.vectors import Vectors
 from unlocked.gossip.distributed.wire import Channel, Stranger
 from unlocked.gossip.momentum import Constants
@@ -552,3 +553,13 @@ def test_steps_without_a_break_leave_room_for_averagings(monkeypatch):
             first.after_step(lambda: None)
         with first.changed:
             assert first.asked.total() + first.owed == 401
+
+
+def test_every_training_has_a_key_of_its_own(monkeypatch):
+    without_secret = _derive_key(b"first")
+    monkeypatch.setenv("UNLOCKED_KEY", "secret")
+    assert len({without_secret, _derive_key(b"first"), _derive_key(b"second"), wire.shared_key()}) == 4
+
+
+def test_the_first_of_several_interfaces_is_used():
+    assert rendezvous.interface_address("lo,other") == "127.0.0.1"

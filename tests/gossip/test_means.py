@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from types import SimpleNamespace
@@ -123,3 +124,16 @@ def test_a_mean_says_once_why_workers_are_missing(caplog: pytest.LogCaptureFixtu
     first, second = (record.getMessage() for record in caplog.records)
     assert first.endswith("1 (not there within 10 s), 2 (lost its connection), 3 (its weights are not finite)")
     assert second == "rank 0 has a mean without workers 2 (lost its connection)"
+
+
+def test_a_silent_connection_does_not_hold_up_a_mean():
+    """The first worker would give up long before the second gave up on the silent one."""
+    first, second = (Reduction("127.0.0.1", b"key", timeout) for timeout in (60.0, 600.0))
+    values = np.zeros(3), np.ones(3)
+    with ThreadPoolExecutor() as pool, socket.create_connection(second.place):
+        last = pool.submit(second.run, SimpleNamespace(position=1, following=None, back=True), [values[1]], True)
+        first.run(SimpleNamespace(position=0, following=second.place, back=True), [values[0]], True)
+        last.result()
+    first.close()
+    second.close()
+    assert np.array(values).tolist() == [[0.5] * 3] * 2

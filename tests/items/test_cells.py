@@ -127,7 +127,11 @@ def test_widths_are_factors_on_those_of_the_scale():
     models = {
         (cell.settings["model.width"], plan.runs[run].model) for cell in plan.item(name).cells for run in cell.runs
     }
-    assert {(factor, own.width, own.auxiliary_width) for factor, own in models} == {(0.5, 0.0625, 0.5), (2, 0.25, 2)}
+    assert {(factor, own.width, own.auxiliary_width) for factor, own in models} == {
+        (0.5, 0.0625, 0.5),
+        (2, 0.25, 2),
+        (4, 0.5, 4),
+    }
 
 
 @pytest.mark.parametrize(
@@ -170,16 +174,17 @@ def test_a_method_with_several_learning_rates_refers_to_those_of_its_cells():
 
 
 def test_published_values_do_not_pass_for_ours():
-    plan = plan_of("quick")
     name = "forward_gradient_table_3"
+    plan = Plan("quick", ["seeds=[0,1]", "forward_gradient.thinning=[{when: {guess: ntk}}]"], only=[name])
     table = draw_item(plan.item(name), context_with(plan, name, lambda run: 0.5 + run.seed / 10))
     cells = pd.DataFrame(table.rows, columns=table.columns).set_index(table.columns[0])
-    columns = [f"CIFAR-10 (ours: scikit-learn digits), weights, {whose}" for whose in ("ours", "published")]
+    columns = [f"CIFAR-10, weights, {whose}" for whose in ("ours", "published")]
     assert cells.loc["local guess, cnn", columns].tolist() == ["55.0 ± 7.1", "92.0 ± 0.3"]
     assert cells.loc["NTK guess, mlp", columns].tolist() == ["not run", "63.1 ± 1.1"]
     assert "*92.0 ± 0.3*" in table.markdown()
     assert r"55.0 $\pm$ 7.1 & \textit{92.0 $\pm$ 0.3}" in latex.render(table, "", "")
-    assert "Our auxiliary nets have 1/8 of the paper's width" in table.notes[0]
+    assert "Our auxiliary nets have 1/8 of the paper's width" in table.notes[1]
+    assert "CIFAR-10 and ImageNet32 are from scikit-learn digits. Cells that differ only in" in table.notes[0]
     assert "Published: Table 3 of Fournier et al." in table.notes[-1]
     own = {
         "row": "NTK guess, mlp",

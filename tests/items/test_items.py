@@ -95,7 +95,8 @@ Of = Callable[[str], Context]
 
 @pytest.fixture(scope="module")
 def small() -> Plan:
-    return Plan("quick", OVERRIDES, {"wandb": "disabled"}, only=list(ITEMS))
+    plan = Plan("quick", OVERRIDES, {"wandb": "disabled"}, only=list(ITEMS))
+    return plan.including(plan.runs)  # tables also show the cells that other items train
 
 
 @pytest.fixture(scope="module")
@@ -228,8 +229,8 @@ def test_runs_log_what_wandb_plots(small: Plan, results: Path, tmp_path: Path) -
 
 
 def test_a_missing_record_is_one_line(small: Plan, tmp_path: Path) -> None:
-    with pytest.raises(DataError, match="does not exist") as caught:
-        build(small.item("acid_table_4"), small, tmp_path, tmp_path)
+    with pytest.raises(DataError, match="runs have no record in") as caught:
+        build(small.item("acid_doubled_rate"), small, tmp_path, tmp_path)
     assert "\n" not in str(caught.value)
 
 
@@ -365,7 +366,7 @@ def test_table_of_accuracies(built: dict[str, Files], of: Of) -> None:
         assert cells.loc[label, "n = 4, ours"] == f"{100 * values.mean():.1f} ± {100 * values.std():.1f}"
         assert cells.loc[label, "n = 8, ours"] == "not run"
     assert cells.loc["A²CiD², ring", "n = 64, published"] == "93.08 ± 0.20"
-    footer = r"scale quick · scikit-learn digits · 2 seeds · 12 runs · commit \w+"
+    footer = r"scale quick · scikit-learn digits · 2 seeds · 14 runs · commit \w+"
     assert re.search(footer, built["acid_table_4"]["md"].read_text())
 
 
@@ -489,7 +490,7 @@ def test_the_papers_items_survive_a_method_that_diverged(of, tmp_path, name):
 @pytest.mark.parametrize(
     ("name", "row", "column", "settings"),
     [
-        ("acid_table_4", "AR-SGD", "n = 4, ours", {"method": "allreduce"}),
+        ("acid_table_4", "AR-SGD", "n = 4, ours", {"method": "allreduce", "workers": 4}),
         (
             "forward_gradient_noise",
             "global target, random guess, weights",

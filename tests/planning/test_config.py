@@ -182,7 +182,10 @@ def test_setting_errors_can_be_pickled() -> None:
 
 
 # settings that have an effect only together with others, and these others
-BESIDE: dict[str, dict[str, Any]] = {
+BESIDE = {
+    "fixed_count": {"pairing": "availability"},
+    "in_turn": {"pairing": "availability"},
+    "span_cutoff": {"span": True},
     "data.concentration": {"data.partition": "dirichlet"},
     "clock.variation": {"clock.law": "gamma"},
     "clock.slow_factor": {"clock.slow_workers": 1},

@@ -296,9 +296,9 @@ def test_overrides_reach_runs_and_items() -> None:
 
 def test_a_setting_that_no_run_has_is_said(capsys: pytest.CaptureFixture[str]) -> None:
     """An override gives a warning if all figures and tables set the value themselves, as they do for the workers."""
-    Plan("quick", ["seeds=[0]", "acid.training.workers=8", "acid.training.optim.epochs=1"])
+    Plan("quick", ["seeds=[0]", "acid.training.workers=12", "acid.training.optim.epochs=1"])
     [line] = capsys.readouterr().err.splitlines()
-    assert "acid.training.workers = 8 has no effect" in line
+    assert "acid.training.workers = 12 has no effect" in line
 
 
 SNAKEMAKE = """

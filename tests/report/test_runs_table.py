@@ -104,19 +104,21 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
     assert list(pd.read_csv(runs_table.write(here, tmp_path / "here.csv"))["run"]) == names[2:3]
 
 
-def test_a_call_with_fewer_seeds_takes_nothing_out(tmp_path: Path) -> None:
+def test_a_call_with_other_seeds_takes_nothing_out(tmp_path: Path) -> None:
     """The scale's table keeps the runs that other calls have added."""
     both = Plan("quick", ["acid.workers=[4]", "acid.largest=4"], {"wandb": "disabled"}, ["acid_pure_gossip"])
     names = list(both.runs)
     runner.train([both.runs[names[0]], both.runs[names[-1]]], tmp_path)
     path = tmp_path / "quick" / "runs.csv"
-    assert both.runs[names[0]].seed != both.runs[names[-1]].seed
+    assert both.runs[names[0]].seed == both.runs[names[-1]].seed == 0
     whole = Plan("quick", (), {"wandb": "disabled"})
     assert {names[0], names[-1]} <= {*whole.runs}
     runs_table.write(Sources(whole, tmp_path, tmp_path), path)
-    runs_table.write(Sources(Plan("quick", ["seeds=[0]"], {"wandb": "disabled"}), tmp_path, tmp_path), path)
-    assert len(pd.read_csv(path)) == 2
-    assert len([*archive.read(path.with_suffix(".zip"))]) == 2
+    other = Plan("quick", ["seeds=[1]"], {"wandb": "disabled"}, ["acid_pure_gossip"])
+    runner.train([*other.runs.values()][:1], tmp_path)
+    runs_table.write(Sources(other, tmp_path, tmp_path), path)
+    assert len(pd.read_csv(path)) == 3
+    assert len([*archive.read(path.with_suffix(".zip"))]) == 3
 
 
 def test_a_table_that_a_spreadsheet_saved_is_the_same_table(path: Path, tmp_path: Path) -> None:

@@ -135,7 +135,7 @@ def with_panels(sources: Sources, panels: dict[str, list[str]], *more: str) -> l
     """Return the W&B panels of an item all of whose runs are recorded; `more` adds names of runs that are not."""
     item = sources.plan.item("acid_figure_1")
     config = dataclasses.replace(item.config, panels=panels)
-    return reports.panels(dataclasses.replace(item, config=config, runs=(*item.runs, *more)), sources, 1)
+    return reports.panels(dataclasses.replace(item, config=config, runs=(*item.runs, *more), left_out=0), sources, 1)
 
 
 def test_panels_by_kind(sources: Sources) -> None:

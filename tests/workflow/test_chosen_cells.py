@@ -230,6 +230,7 @@ def test_figures_are_drawn_from_any_one_curve(plan, results):
 
 
 def test_tables_are_drawn_without_any_run(plans, results):
+    results.mkdir()
     for item in plans["paper"].items.values():
         if item.cells and item.runs and item.config.kind == "table":
             table = build.draw_item(item, build.context_of(item, plans["paper"], results))

@@ -99,7 +99,7 @@ def test_jobs_are_forks_of_one_process(call: psutil.Process, job: Job, tmp_path:
     failed = job("item", "acid_figure_1", "forward_gradient_taxonomy")
     out, err = failed.communicate(timeout=600)
     assert failed.returncode == 2
-    assert err.startswith("unlocked: acid_figure_1 was not drawn: record ")
+    assert err.startswith("unlocked: acid_figure_1 was not drawn: 3 of its 3 runs have no record ")
     assert len(err.splitlines()) == 1
     assert str(tmp_path / "figures/quick/forward_gradient/taxonomy.md") in out.split()
     assert call.children() == [warm]

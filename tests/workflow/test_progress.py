@@ -161,3 +161,24 @@ def test_snakemake_is_brief_only_while_it_executes():
 def test_the_end_says_what_to_open(plan: Plan, targets: list[str], says: str) -> None:
     call = Call(plan, Path("results"), "", workflow(plan, targets=targets))
     assert what_to_open(call, Path("figures")) == says
+
+
+def test_a_run_that_does_not_learn_is_named_once(shown, capsys):
+    job, *_ = shown.call.workflow.dag.jobs
+    name = job.wildcards.run
+    shown.estimates[name] = 3600
+    start(shown, job, f"{name} 200/400 loss=3\n{name} does not learn: why\n")
+    shown.line()
+    shown.line()
+    assert capsys.readouterr().err == f"unlocked: {name} does not learn: why\n"
+    job.is_finished = True
+    assert f"1 run ended above the loss of guessing, such as {name}" in shown.end()
+
+
+def test_the_items_of_the_papers_come_first(tmp_path):
+    plan = Plan("quick")
+    priorities = Call(plan, tmp_path, "", workflow(plan, ()))._priorities
+    theirs = [item for item in plan.items.values() if item.config.label]
+    runs = {name for item in theirs for name in item.runs}
+    assert min(priorities[item.name] for item in theirs) > max(map(priorities.get, runs))
+    assert min(map(priorities.get, runs)) > max(map(priorities.get, plan.runs.keys() - runs))

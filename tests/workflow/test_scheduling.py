@@ -54,6 +54,7 @@ def workflow(plan: Plan, runs: tuple[str, ...] = (), prefix: str = "", **more: A
     settings |= {"local_exec": True, "global_resources": limits, "register_resource": limits.__setitem__}
     settings |= {"dryrun": False, "modifier": SimpleNamespace(modify_rulename=lambda name: prefix + name)}
     settings |= {"scheduler": SimpleNamespace(running=set(), failed=set())}
+    settings |= {"resource_settings": SimpleNamespace(cores=more.get("cores"))}
     output = SimpleNamespace(verbose=False)
     return SimpleNamespace(**settings | more, dag_settings=SimpleNamespace(**asked), output_settings=output)
 

@@ -23,9 +23,18 @@ def test_all_names_are_known() -> None:
     """The known names are the plan's figures and tables, their groups, and the rules that users call."""
     known = targets.list_targets(ROOT)
     items = list(Plan("quick").items)
-    assert {*items, *PAPERS, CLAIMS, "all", "gallery", "report", "wandb_report", "snakemake_report", "pilot"} == set(
-        known
-    )
+    assert {
+        *items,
+        *PAPERS,
+        CLAIMS,
+        "all",
+        "papers",
+        "gallery",
+        "report",
+        "wandb_report",
+        "snakemake_report",
+        "pilot",
+    } == set(known)
     assert len(known) == len(set(known))
 
 
@@ -143,3 +152,7 @@ def test_an_old_environment_makes_its_successor(tmp_path: Path) -> None:
     assert "-e .' failed" in done.stderr  # there is no package here
     assert python.exists()
     assert (python.parent / "pip").exists()
+
+
+def test_a_list_that_is_given_twice_is_refused():
+    assert targets.explain_unknown(["--config", "set=a=1", "set=b=2"], ROOT).endswith('set="a=1 b=2"')

@@ -50,7 +50,7 @@ def per_sample_losses(loss: Loss, scores: Tensor, labels: Any) -> Tensor:
         return loss(scores, labels)
     each: Tensor = loss(scores, labels, reduction="none")
     classes = loss is functional.cross_entropy and not labels.is_floating_point()
-    counted = (labels != IGNORED).sum() if classes else each.numel()
+    counted = (labels != IGNORED).sum().clamp_min(1) if classes else each.numel()
     return each.reshape(len(labels), -1).sum(1) / counted
 
 

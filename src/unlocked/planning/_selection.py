@@ -57,7 +57,7 @@ def select_cells(plan: Plan, text: str, any_seed: bool = False) -> list[Selected
 
 def _parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
     """Return the names in a selection, and the alternatives for each of its settings."""
-    names = []
+    names: list[str] = []
     wanted: dict[str, list[Any]] = {}
     for word in re.sub(r"\s*([=,])\s*", r"\1", re.sub(r"""[\[\]"']""", "", text)).split():
         key, is_setting, values = word.partition("=")

@@ -43,7 +43,8 @@ def _gather_context(item: Item, sources: Sources) -> Context:
     needs_histories = not item.cells or bool(item.curves) or any(cell.metric != "accuracy" for cell in item.cells)
     frames, others = sources._gather(wanted, needs_histories)
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
-    is_empty = bool(item.curves) and frames.runs.empty
+    is_misplaced = bool(item.cells and wanted) and not sources.results.exists()
+    is_empty = frames.runs.empty and (bool(item.curves) or is_misplaced)
     if is_empty or (missing and not (item.experiments or item.paper == CLAIMS)):
         lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
         raise _MissingRuns(f"{lacks}: {sources.command(item.name)}" + f" cells={item.name}" * (not wanted))

@@ -94,14 +94,19 @@ def runs(sources: Sources) -> Any:
 
 
 def data_sets(sources: Sources) -> list[Any]:
-    """Return an artifact for each data set that was used, with its source and checksum, but without the data."""
+    """Return an artifact for each used copy of a data set, with its source and checksum, but without the data."""
     import wandb
 
     known = sources.runs.runs.reindex(columns=["data.name", "data_source", "data_checksum"])
-    return [
-        wandb.Artifact(_artifact_name(name), type="dataset", metadata={"source": source, "checksum": checksum})
-        for name, source, checksum in known.dropna().drop_duplicates("data.name").itertuples(index=False)
-    ]
+    artifacts = []
+    for name, source, checksum in (
+        known.dropna().drop_duplicates(["data.name", "data_checksum"]).itertuples(index=False)
+    ):
+        artifact = wandb.Artifact(_artifact_name(name), "dataset", metadata={"source": source, "checksum": checksum})
+        with artifact.new_file("sha256.txt") as file:  # W&B tells versions apart by their files alone
+            file.write(checksum)
+        artifacts.append(artifact)
+    return artifacts
 
 
 def media(shown: dict[str, Any]) -> Any:

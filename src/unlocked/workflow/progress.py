@@ -256,7 +256,7 @@ class Progress:
 def _count_at_once(plan: Plan, workflow: Any, is_local: bool) -> int:
     """Return how many trainings run at the same time: as many as there are cores for, or GPUs on this machine."""
     runtime = plan.runtime
-    cores = workflow.resource_settings.cores or 1
+    cores = workflow.resource_settings.cores or 1  # a dry run needs none
     if not is_local:
         return max(1, int(workflow.nodes or cores))
     limits = [int(cores) // int(runtime.get("threads", 1))]

@@ -62,7 +62,10 @@ def find_targets(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]
 
 
 def explain_unknown(words: Sequence[str], root: Path) -> str | None:
-    """Return one line about the first unknown target, with the three closest names, or None if all targets exist."""
+    """Return one line about the first unknown target, with the closest names, or about a repeated list; else None."""
+    for key in ("set=", "cells="):
+        if len(values := [word.removeprefix(key) for word in words if word.startswith(key)]) > 1:
+            return f'Snakemake would keep only the last {key}: give it once, as {key}"{" ".join(values)}"'
     names = list_targets(root)
     groups = [path.parent.name for path in (root / "configs").glob("*/items.yaml")]
     for word in find_targets(words, groups):

@@ -41,7 +41,7 @@ import threading
 import time
 import zlib
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -526,9 +526,15 @@ class Averaging:
                 self.vectors.offer(waiting.pair[0], fresh)
                 self._say(link, ASK, waiting.number + ERAS * self.vectors.era)
 
-    def beside(self) -> contextlib.AbstractContextManager[Any]:
+    @contextlib.contextmanager
+    def beside(self) -> Iterator[None]:
         """Return a context in which GPU work runs in the gossip's CUDA stream; it does nothing on a CPU."""
-        return torch.cuda.stream(self._cuda) if self._cuda is not None else contextlib.nullcontext()
+        if self._cuda is None:
+            yield
+            return
+        # The stream alone would select a new thread's GPU 0 when it is left, and so create a context there.
+        with torch.cuda.device(self.vectors.x.device), torch.cuda.stream(self._cuda):
+            yield
 
     def _asked_of(self, link: Link) -> Asked | None:
         """Return this worker's unanswered request if it was sent to this neighbour, otherwise None."""

@@ -12,14 +12,13 @@ import math
 import socket
 import struct
 import threading
-import time
 from concurrent.futures import Future
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 
 import numpy as np
 
 from unlocked.gossip.distributed.means import Plan
-from unlocked.gossip.distributed.wire import GONE, handshake, hang_up, read, recv_exact, send, start_thread
+from unlocked.gossip.distributed.wire import GONE, admit, handshake, hang_up, read, recv_exact, send, start_thread
 
 COUNT = struct.Struct("<I")  # before a chunk: workers in its mean
 SPREAD = struct.Struct("<d")  # after all chunks
@@ -51,6 +50,7 @@ class Reduction:
     def __init__(self, host: str, key: bytes, timeout: float) -> None:
         """Listen at `host` for the worker before this one. `timeout`: seconds without progress until `run` fails."""
         self.plans: SimpleQueue[Plan | None] = SimpleQueue()  # gets None if the attempt is over
+        self._arrivals: SimpleQueue[socket.socket | None] = SimpleQueue()  # the worker before, or None likewise
         self._key = key
         self._timeout = timeout
         self._listener = socket.create_server((host, 0))
@@ -62,14 +62,17 @@ class Reduction:
     def abort(self) -> None:
         """End all connections, so that `run` fails unless it has finished."""
         self.plans.put(None)
+        self._arrivals.put(None)
         with self._lock:
             self._aborted = True
             for sock in self._sockets:
                 hang_up(sock)
+            self._listener.close()
 
     def close(self) -> None:
         """Close all connections. What has been sent still arrives."""
         with self._lock:
+            hang_up(self._listener)
             while self._sockets:
                 self._sockets.pop().close()
 
@@ -147,11 +150,18 @@ class Reduction:
     def _accept(self, plan: Plan) -> socket.socket | None:
         if plan.position == 0:
             return None
-        deadline = time.monotonic() + self._timeout
-        while not self._aborted and (left := deadline - time.monotonic()) > 0:
-            with contextlib.suppress(*GONE):  # e.g. from somebody without the key
-                self._listener.settimeout(min(left, 1.0))  # not on all systems does `abort` end this wait
-                return self._greet(self._listener.accept()[0], server=True)
+
+        def welcome(sock: socket.socket) -> None:
+            try:
+                self._arrivals.put(self._greet(sock, server=True))
+            except GONE:  # e.g. from somebody without the key
+                sock.close()
+
+        self._listener.settimeout(1.0)  # not on all systems does `close` end a wait for connections
+        start_thread(admit, self._listener, welcome)
+        with contextlib.suppress(Empty):
+            if sock := self._arrivals.get(timeout=self._timeout):
+                return sock
         raise TimeoutError(f"the worker before it has not connected within {self._timeout:g} s")
 
     def _greet(self, sock: socket.socket, server: bool) -> socket.socket:

@@ -36,7 +36,8 @@ def interface_name(interface: str) -> str:
 
 
 def interface_address(interface: str) -> str:
-    """Return the IPv4 address of a network interface. Raise `SettingError` if it has none."""
+    """Return the IPv4 address of a network interface, or of a list's first. Raise `SettingError` if it has none."""
+    interface = interface.partition(",")[0].strip()
     if interface == "lo":
         return "127.0.0.1"
     try:

@@ -6,6 +6,7 @@ gets them from the service, whose address is in its invitation (`Guest`).
 
 from __future__ import annotations
 
+import hmac
 import os
 import secrets
 import socket
@@ -171,6 +172,11 @@ def channel_to(host: str, port: int, key: bytes, rank: int, invited: bool = Fals
         raise SettingError(INTERFACE, os.environ.get(INTERFACE), right) from None
 
 
+def _derive_key(nonce: bytes) -> bytes:
+    """Return the key of one training. Its invitation thus opens no other training with the same `UNLOCKED_KEY`."""
+    return hmac.digest(shared_key(nonce), nonce, "sha256")
+
+
 class Group:
     """The workers of a process group, which start at the same time."""
 
@@ -194,9 +200,9 @@ class Group:
         port = 0
         if self.rank == 0:
             key = secrets.token_bytes(32)
-            port = server.start(self.size, here, shared_key(key))
+            port = server.start(self.size, here, _derive_key(key))
         (first, key, port), *_ = gathered((here, key, port), self._group)
-        key = shared_key(key)
+        key = _derive_key(key)
         return channel_to(first, port, key, self.rank), key
 
     def meet(self, averaging: Averaging, here: str, service: Client) -> set[int]:

@@ -96,8 +96,10 @@ def execute_as_set_(net: Net, run: Trained) -> None:
     if run.runtime.channels_last:
         net.to(memory_format=torch.channels_last)
     if run.runtime.compile:
+        from torch._functorch import config  # torch does not import it by itself
+
         # Target and guess are backpropagated through the same graph, so the first pass must not reuse its buffers.
-        torch._functorch.config.donated_buffer = False
+        config.donated_buffer = False
         for block in net.blocks:
             block.compile()
 

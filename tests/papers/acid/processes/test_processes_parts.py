@@ -27,12 +27,13 @@ def test_place_is_read_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> 
         monkeypatch.delenv(name, raising=False)
     assert launcher.set_rank_variables() is None
     slurm = {"STEP_NUM_TASKS": "8", "PROCID": "5", "JOB_ID": "77", "STEP_ID": "2", "STEP_NODELIST": "cn[003-007],gpu1"}
-    for name, value in slurm.items():
+    for name, value in (slurm | {"LOCALID": "1"}).items():
         monkeypatch.setenv(f"SLURM_{name}", value)
-    for name in ("MASTER_ADDR", "MASTER_PORT", "RANK", "WORLD_SIZE"):
+    for name in ("MASTER_ADDR", "MASTER_PORT", "LOCAL_RANK", "RANK", "WORLD_SIZE"):
         monkeypatch.setenv(name, "")  # so that monkeypatch undoes what `place` sets
         monkeypatch.delenv(name)
     assert launcher.set_rank_variables() == launcher.ProcessRank(5, 8)
+    assert os.environ["LOCAL_RANK"] == "1"
     assert (os.environ["MASTER_ADDR"], os.environ["MASTER_PORT"]) == ("cn003", str(20000 + 77 + 2 * 1009))
     assert [launcher.first_node(nodes) for nodes in ("one", "a1,a2", "b[4,6]-ib,c")] == ["one", "a1", "b4-ib"]
     monkeypatch.setenv("RANK", "2")
