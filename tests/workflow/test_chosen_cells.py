@@ -270,8 +270,12 @@ def test_other_metrics_are_listed(capsys):
 
 
 @pytest.mark.slow
-def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, monkeypatch, capsys):
+def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, results, pretend, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
+    plan = Plan("quick", only=["acid_table_4"])
+    pretend(*runs_of(plan, "published=92.8").values())
+    table = runs_table.write(Sources(plan, results, tmp_path), tmp_path / "paper_figures" / "quick" / "runs.csv")
+    shutil.rmtree(results)  # now this run is like a shipped one
     cell = "acid_table_4 method=allreduce workers=32"  # which `acid.workers` leaves out
     assert cli.main(["cells", cell, "--json", "--set", "acid.workers=[4]", "--runtime", "wandb=disabled"]) == 0
     (row,) = json.loads(capsys.readouterr().out)
@@ -282,6 +286,8 @@ def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, monkey
     assert [trained.run_id] == row["missing"]
     ours = f"{100 * trained.test_accuracy:.1f}"
     assert re.search(rf"93.7 ± 0.3 +{ours} ", done.stdout)
+    assert len(pd.read_csv(table)) == len(archive.list_ids(table.with_suffix(".zip"))) == 2
+    assert " 12.3" in (table.parent / "acid" / "table_4.md").read_text()
 
     shutil.rmtree("paper_figures")
     done = finish(snakemake(settings=("cells=acid_table_4 method=allreduce workers=32,64", "device=cuda:99")), tmp_path)

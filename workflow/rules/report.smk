@@ -18,7 +18,7 @@ rule runs:
         lambda w: call._list_chosen(),
         code=paths.PACKAGE / "report" / "runs_table.py",
     output:
-        table_of_runs,
+        update(table_of_runs),  # it keeps the shipped runs, so Snakemake must not delete it first
     log:
         str(setup.results / plan.scale.name / "logs" / "runs.log"),
     localrule: True

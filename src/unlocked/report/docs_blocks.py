@@ -32,8 +32,8 @@ Scales = Mapping[str, Sources]  # the shipped results, by scale
 Part = dict[str, Any]  # of a claim, from `claims.by_claim`
 DATA = {MANUAL_SCALE: "CIFAR-10", "reduced": "Fashion-MNIST"}  # the shipped scales, with their main data sets
 TOPICS = {  # the papers' claims as short sentences, the most important first
-    "A7": "A²CiD² is more accurate than plain gossip on large rings",
-    "A2": "A²CiD² trains as well as plain gossip that communicates twice as often",
+    "A7": "A²CiD² is more accurate than the asynchronous baseline on large rings",
+    "A2": "A²CiD² trains as well as the baseline does if that communicates twice as often",
     "A5": "An epoch is faster than with all-reduce",
     "A11": "Gossip on the complete graph is more accurate than all-reduce",
     "A13": "Neighbours are paired about equally often",

@@ -17,6 +17,7 @@ from unlocked.store._inventory import Inventory
 from unlocked.vision import data
 
 TURNS = ("headline", "first seed", "more seeds", "beyond the papers")  # in the order in which runs are trained
+_OURS = len(TURNS) - 1
 
 
 @dataclass(frozen=True)
@@ -38,6 +39,7 @@ class Choice:
     items: Collection[str]
     notes: Sequence[str]  # lines that sum up the choice
     cells: str  # the selection
+    seconds: Mapping[str, float]  # expected of the runs without a result
 
 
 def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
@@ -52,7 +54,10 @@ def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
     notes = _note_results(turns, inventory, request.again)
     if request.hours:
         waiting = _keep_obtainable(waiting, plan, notes)
-    chosen, duration = _fit_budget({name: seconds[name] for name in waiting}, request)
+    of_papers = {name: seconds[name] for name in waiting if turns[name][0] < _OURS}
+    chosen, duration = _fit_budget(of_papers, request)
+    if len(chosen) == len(of_papers):
+        chosen, duration = _fit_budget({name: seconds[name] for name in waiting}, request)
     takes = f", about {human_time(duration)} with {request.at_once} at a time" * bool(chosen)
     later = f"; {len(waiting) - len(chosen)} more are left for the next call" * (len(waiting) > len(chosen))
     runs = {name: f"{TURNS[turns[name][0]]:<18}{human_time(seconds[name]):>8}  {name}" for name in chosen}
@@ -61,7 +66,8 @@ def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
     asked = {one.item.name for one in cells} if request.cells else {item.name for item in scope if item.config.label}
     touched = [item for item in scope if item.name in asked or not runs.keys().isdisjoint(item.possible_runs)]
     items = [item.name for item in touched if _can_draw(item, inventory, runs, request)]
-    return Choice(runs, items, [*notes, f"chosen: {plural(len(chosen), 'run')}{takes}{later}"], request.cells)
+    notes.append(f"chosen: {plural(len(chosen), 'run')}{takes}{later}")
+    return Choice(runs, items, notes, request.cells, seconds)
 
 
 def _select(plan: Plan, scope: Sequence[Item], request: Request) -> list[Selected]:
@@ -80,7 +86,7 @@ def _select(plan: Plan, scope: Sequence[Item], request: Request) -> list[Selecte
 
 def _assign_turns(cells: Iterable[Selected], items: Iterable[Item]) -> dict[str, tuple[int, int]]:
     """Return for each run its place in `TURNS`, and the number of its seed or, if no cell has it, of its item."""
-    pairs = [((3, number), name) for number, item in enumerate(items) for name in item.runs]
+    pairs = [((_OURS, number), name) for number, item in enumerate(items) for name in item.runs]
     for one in cells:
         is_headline = any(matches(one.cell.settings, wanted) for wanted in one.item.config.headline)
         pairs += [((2 if seed else 0 if is_headline else 1, seed), name) for seed, name in enumerate(one.runs)]

@@ -75,7 +75,8 @@ class Progress:
         self._trainings = {job.wildcards.run: job for job in jobs if job.rule.name in call.rules and self.runs}
         self._drawings = [job for job in jobs if job.rule.name in call.plan.items]
         self.items = len(self._drawings)
-        self.estimates = {name: run.estimate().seconds + STARTING for name, run in self.runs.items()}
+        chosen = call.choice.seconds if call.choice else {}
+        self.estimates = {name: chosen.get(name, run.estimate().seconds + STARTING) for name, run in self.runs.items()}
         self.at_once = _count_at_once(call.plan, call.workflow, call.workflow.local_exec)
         self._busy = min(self.at_once, len(self.estimates) or self.items or 1)  # jobs that share the observed speed
         self.speed = Speed(self._busy, max(self.estimates.values(), default=0.0))
