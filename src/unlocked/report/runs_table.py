@@ -11,7 +11,7 @@ import dataclasses
 import hashlib
 import math
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Iterator
 from pathlib import Path
 
 import pandas as pd
@@ -25,7 +25,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
-from unlocked.store import archive
+from unlocked.store import archive, integrity
 from unlocked.store.record import Record
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
@@ -83,10 +83,18 @@ def write(sources: Sources, path: Path) -> Path:
         readers = [whole.plan.items_of(name) or sources.plan.items_of(name) for name in earlier["run"]]
         earlier["items"] = [*map(" ".join, readers)]
         own = pd.concat([own, earlier]) if len(earlier) else own
-        records |= {one.run_id: one for one in (*whole.finished, *sources.finished)}
+        packed = _read_packed(sources.shipped_runs, sources.results, places)
+        records = {one.run_id: one for one in (*packed, *whole.records)} | records
     archive.pack(sorted(records.values(), key=lambda one: places[one.run_id]), path.with_suffix(".zip"))
     own = own.sort_values("run", key=lambda names: names.map(places))
     return atomically(path, lambda whole: own.to_csv(whole, index=False, lineterminator="\n"))
+
+
+def _read_packed(path: Path, results: Path, only: Container[str] | None = None) -> Iterator[Record]:
+    """Yield the records in a file of `write`, with the device and threads of their training instead of the plan's."""
+    for line, history in archive.read(path, only) if path.is_file() else ():
+        run = config.run_from(line["settings"])
+        yield Record(integrity.folder_of(results, run), run, history, line["summary"])
 
 
 def restore(sources: Sources, path: Path = SHIPPED) -> str:
@@ -98,7 +106,7 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     plan = sources.plan
     if not path.is_file():
         raise DataError(f"{path}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
-    packed = {line["summary"]["run_id"]: config.run_from(line["settings"]) for line, _ in archive.read(path)}
+    packed = {one.run_id: one.run for one in _read_packed(path, sources.results)}
     made = archive.restore_records(path, sources.results, packed)
     others = sum(name not in plan.possible_runs for name in made)
     apart = f"; tables show {others} of them only with the --scale and --set of their training" * bool(others)
