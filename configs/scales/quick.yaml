@@ -163,15 +163,18 @@ forward_gradient:
   adjustments: # no figure shows the curves of these runs
     - { when: { target: intermediate }, use: &final { evaluation.points: 1, measure.batches: 0 } }
     - { when: { auxiliary: predsim }, use: *final }
+    - { when: { model.name: resnet18_16, distribution: rademacher }, use: *final }
+    - { when: { model.name: resnet18_16, auxiliary: [mlp, linear], target: local }, use: *final }
+    - { when: { model.name: resnet18_16, auxiliary: [mlp, linear], guess: [ntk, fixed_ntk] }, use: *final }
   training:
     data: { name: digits, augmentation: none }
     model: { width: 0.125, init: default, auxiliaries: default }
     # the run is too short for a decaying learning rate
     optim: { batch_size: 64, epochs: 2, schedule: constant }
-    evaluation: { points: 4, recalibration_batches: 5 }
+    evaluation: { points: 4, recalibration_batches: 3 }
     # within 44 steps, weights change too fast for BatchNorm's running averages to follow
     test_statistics: recalibrate
-    measure: { batches: 1, batch_size: 64, tensors: false }
+    measure: { batches: 1, batch_size: 32, tensors: false }
   items:
     auxiliary_width: # the runs of figure 2, and those of the other tables
       needs:

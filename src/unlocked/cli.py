@@ -142,6 +142,9 @@ def plan(arguments: argparse.Namespace) -> None:
     on_gpu = any(text.startswith("device=cuda") for text in arguments.runtime)
     cost = f"about {human_time(total['seconds'])} on one {'GPU' if on_gpu else 'core'} (to a factor of two)"
     print(f"{total['items']} items, {total['runs']} runs, {total['gradients']} gradients, {cost}")
+    for paper, own in plan.scale.papers.items():
+        if own.warning and arguments.paper in (None, paper):
+            print(own.warning)
 
 
 def tell_stale(plan: Plan, commit: str, same_results: bool) -> None:

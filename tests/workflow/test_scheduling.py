@@ -172,3 +172,11 @@ def test_what_does_not_survive_a_fork_trains_alone(plan: Plan, call: MakeCall, r
     for runtime in ({"device": "cuda"}, {"threads": 2}):
         other = Plan("quick", ["seeds=[0]"], runtime)
         assert Call(other, results, "", workflow(other)).options_of(single).endswith("--alone")
+
+
+def test_the_warning_of_a_scale_is_said_once_while_planning(results, capsys):
+    plan = Plan("paper", only=["acid_figure_4"])
+    own = Call(plan, results, "", workflow(plan))
+    for name in plan.runs:
+        own.needs_of_run(name)
+    assert capsys.readouterr().err.count("may not train") == 1

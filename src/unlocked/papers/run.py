@@ -12,7 +12,7 @@ import hashlib
 import json
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from typing import Any, ClassVar, TypeVar
 
 from unlocked import fingerprint
@@ -418,6 +418,8 @@ class PaperScale(Settings):
     thinning: tuple[Thinning, ...] = setting(
         (), "which of the paper's experiments get fewer seeds or none, as a list of `{when: settings, seeds: number}`"
     )
+    _: KW_ONLY
+    warning: str = setting("", "what plans and the workflow say before this paper's runs are trained")
 
     def translate(self, experiment: Mapping[str, Any]) -> dict[str, Any] | None:
         """Return the settings that stand for one of the paper's experiments at this scale, or None if none do.

@@ -95,6 +95,8 @@ def format_cells(sources: Sources, rows: Sequence[Row], selection: str) -> str:
     for row in rows:
         by_item.setdefault(row["item"], []).append(row)
     parts = [_format_item(sources, sources.plan.items[name], own) for name, own in by_item.items()]
+    papers = dict.fromkeys(sources.plan.items[name].paper for name in by_item)
+    parts += filter(None, (sources.plan.scale.papers[paper].warning for paper in papers))
     done = sum(row["runs"] + row["diverged"] > 0 for row in rows)
     last = f"Results at the scale {sources.plan.scale.name}: {done} of {plural(len(rows), 'cell')}."
     selection = selection or " ".join(sources.plan.scale.papers)

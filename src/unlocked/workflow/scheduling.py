@@ -59,6 +59,7 @@ class Call:
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), plan.runs[name]))
         self.listen = functools.cache(lambda: fork_server.listen(plan))
         self.start_early = functools.cache(self._start_early)
+        self._say_once = functools.cache(say)
         self._tell_choice = functools.cache(self._print_choice)
         self.forced = functools.cache(self._forced)
         if not workflow.is_main_process:  # in a cluster job, whose runs share one preloaded process
@@ -95,6 +96,8 @@ class Call:
         if self.workflow.is_main_process and not self.is_valid(name):
             self._make_again(self.summaries([name]))
             self.start_early()
+            if warning := self.plan.scale.papers[self.plan.runs[name].paper].warning:
+                self._say_once(warning)
             if self.workflow.touch and not self.workflow.dryrun:
                 integrity.override_validity(self.folder(name), self.plan.runs[name].code)
         return [str(self.results / "data" / f"{data.name}.json")] if data else []
