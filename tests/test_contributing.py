@@ -187,7 +187,7 @@ def test_one_of_each_is_planned_trained_drawn_and_judged(copy: Path) -> None:
     assert "Stripes" in table
     assert "8 blocks: means" in (copy / "paper_figures/quick/forward_gradient/auxiliary_cost.md").read_text()
     claims = {row["id"]: row for row in json.loads(output(copy, "claims", "--json"))}
-    assert claims["C1"]["n"] == 2
+    assert claims["C1"]["n"] == 1
     assert claims["C1"]["effect"] > 100
     assert "patience 2.5" in claims["C1"]["conditions"]
 

@@ -124,7 +124,7 @@ class Spec:
     default: Any
     rule: Rule
 
-    @property
+    @functools.cached_property
     def nested(self) -> bool:
         """Whether the field's values are `Settings` objects."""
         return isinstance(self.kind, type) and issubclass(self.kind, Settings)

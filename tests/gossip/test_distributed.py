@@ -547,7 +547,7 @@ def test_the_regular_schedule_needs_no_step_of_a_neighbour_and_skips_a_lost_one(
 
 def test_steps_without_a_break_leave_room_for_averagings(monkeypatch):
     monkeypatch.setattr("unlocked.gossip.distributed.averaging._GIVE_WAY", 60.0)  # however busy the machine is
-    with together(nx.path_graph(2), paced=False, fixed_count=True) as (first, _):
+    with together(topology.build("path", 2), paced=False, fixed_count=True) as (first, _):
         step_and_finish(first)
         for _ in range(400):
             first.after_step(lambda: None)

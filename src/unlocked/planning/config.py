@@ -280,6 +280,8 @@ class RunFactory:
         self._adjustments = [Recipe(flatten(one.when), flatten(one.use)) for one in scale.papers[paper.key].adjustments]
         for key in (key for one in self._adjustments for key in one.when | one.use):
             choose("adjustments", key, known)
+        self._seed_matters = any("seed" in one.when for one in (*self._recipes, *self._adjustments))
+        self._built: dict[str, Run] = {}  # by point without its seed, because a copy is much faster than a new run
 
     def run(self, point: Mapping[str, Any]) -> Run:
         """Return the run of one grid point, e.g. `{"workers": 16, "data.partition": "dirichlet"}`.
@@ -288,6 +290,14 @@ class RunFactory:
         scale of 0.1.0. If the point has no learning rate, or null, the run uses the one that the sweep chose for its
         method, if there is one.
         """
+        if "seed" not in point or self._seed_matters:
+            return self._build(point)
+        key = repr([pair for pair in point.items() if pair[0] != "seed"])
+        if key not in self._built:
+            self._built[key] = self._build(point)
+        return replace(self._built[key], seed=point["seed"])
+
+    def _build(self, point: Mapping[str, Any]) -> Run:
         point = {key: value for key, value in point.items() if (key, value) != ("optim.lr", None)}
         kind = self.paper.kind_of({**self.shared, **point})
         if self.scale.of_0_1_0:
