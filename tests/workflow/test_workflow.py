@@ -27,7 +27,8 @@ from unlocked.workflow import rules
 
 TINY = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
 TINY_CLAIMS = TINY + (
-    " acid.straggler_workers=4 forward_gradient.widths=[0.03125] forward_gradient.tangents=1"
+    " acid.workers=[4,8] acid.largest=8 acid.straggler_workers=4"
+    " forward_gradient.widths=[0.03125,0.0625] forward_gradient.tangents=1"
     " forward_gradient.training.model.width=0.03125 forward_gradient.training.data.train_limit=64"
     " forward_gradient.training.data.test_limit=40 forward_gradient.training.optim.batch_size=32"
     " forward_gradient.training.optim.epochs=1 forward_gradient.training.evaluation.points=2"
