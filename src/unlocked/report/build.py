@@ -48,7 +48,7 @@ def _gather_context(item: Item, sources: Sources) -> Context:
     if is_empty or (missing and not (item.experiments or item.paper == CLAIMS)):
         lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
         raise _MissingRuns(f"{lacks}: {sources.command(item.name)}" + f" cells={item.name}" * (not wanted))
-    if not item.experiments and (lost := sources.shipped_table.index.intersection(missing).tolist()):
+    if missing and not item.experiments and (lost := sources.shipped_table.index.intersection(missing).tolist()):
         lacks = f"{len(lost)} of its {plural(len(wanted), 'run')} were shipped without their histories"
         raise _MissingRuns(f"{lacks}: {sources.command(item.name)}")
     shown = item.showing(frames.runs.index) if item.experiments else item
