@@ -7,6 +7,11 @@ dependencies:
   - python=3.11
   - pip
   - pip:
+      - accelerate==1.16.0
+      - aiohappyeyeballs==2.7.1
+      - aiohttp==3.14.5
+      - aiosignal==1.4.0
+      - annotated-doc==0.0.7
       - annotated-types==0.8.0
       - anyio==4.16.0
       - argparse-dataclass==2.0.0
@@ -37,6 +42,7 @@ dependencies:
       - fastjsonschema==2.22.3
       - filelock==4.2.11
       - fonttools==4.68.0
+      - frozenlist==1.8.0
       - fsspec==2026.9.0
       - fvcore==0.1.5.post20221221
       - gitdb==4.0.12
@@ -44,8 +50,12 @@ dependencies:
       - googleapis-common-protos==1.76.0
       - "greenlet==3.5.6 ; platform_machine == 'AMD64' or platform_machine == 'WIN32' or platform_machine == 'aarch64' or platform_machine == 'amd64' or platform_machine == 'ppc64le' or platform_machine == 'win32' or platform_machine == 'x86_64'"
       - h11==0.16.0
+      - hf-xet==1.8.2
       - httpcore==1.0.9
+      - httpcore2==2.18.4
       - httpx==0.28.1
+      - httpx2==2.18.4
+      - huggingface-hub==2.8.0
       - humanfriendly==10.0
       - hypothesis==6.170.15
       - identify==2.6.20
@@ -58,11 +68,17 @@ dependencies:
       - jsonschema==4.26.0
       - jsonschema-specifications==2025.9.1
       - jupyter-core==5.9.1
+      - kernels==0.19.3
       - kiwisolver==1.5.1
       - librt==0.17.0
+      - lightning==2.6.6
+      - lightning-utilities==0.15.3
+      - markdown-it-py==4.4.0
       - markupsafe==3.0.4
       - matplotlib==3.11.2
+      - mdurl==0.1.2
       - mpmath==1.3.0
+      - multidict==7.3.0
       - mypy==2.4.1
       - mypy-extensions==1.2.0
       - narwhals==2.29.0
@@ -99,11 +115,13 @@ dependencies:
       - packaging==25.0
       - pandas==3.1.1
       - pathspec==1.1.1
+      - peft==0.22.0
       - pillow==13.0.0
       - platformdirs==4.14.7
       - pluggy==1.7.0
       - portalocker==4.4.2
       - pre-commit==4.7.0
+      - propcache==0.5.4
       - protobuf==7.36.2
       - psutil==7.2.2
       - pulp==3.3.2
@@ -119,15 +137,20 @@ dependencies:
       - python-dateutil==4.0.0
       - python-discovery==1.9.5
       - pytokens==0.4.1
+      - pytorch-lightning==2.6.6
       - pyyaml==6.0.3
       - referencing==0.37.0
+      - regex==2026.12.28
       - requests==2.34.2
+      - rich==15.0.0
       - rpds-py==2026.9.1
       - ruff==0.17.6
+      - safetensors==0.8.0
       - scikit-learn==1.9.1
       - "scipy==1.17.1 ; python_full_version < '3.12'"
       - "scipy==1.18.1 ; python_full_version >= '3.12'"
       - setuptools==84.2.1
+      - shellingham==1.5.4
       - shfmt-py==4.2.0
       - smart-open==7.7.1
       - smmap==5.0.3
@@ -151,11 +174,18 @@ dependencies:
       - termcolor==3.3.0
       - threadpoolctl==3.8.0
       - throttler==1.2.3
+      - timm==1.0.32
+      - tokenizers==0.23.3
+      - tomlkit==0.15.3
       - torch==2.14.1
+      - torchmetrics==1.9.0
       - torchvision==0.29.1
       - tqdm==4.70.1
       - traitlets==5.16.1
+      - transformers==5.27.1
       - "triton==3.8.0 ; python_full_version < '3.15' and sys_platform == 'linux'"
+      - truststore==0.10.5
+      - typer==0.30.1
       - types-jsonschema==4.26.0.20261006
       - types-pyyaml==6.0.12.20261113
       - types-tabulate==0.10.0.20261006
@@ -169,4 +199,5 @@ dependencies:
       - wrapt==2.5.2
       - xxhash==4.1.0
       - yacs==0.1.8
+      - yarl==1.25.1
       - yte==1.9.4

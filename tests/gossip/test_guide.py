@@ -1,13 +1,11 @@
 """Runs the code snippets of the `AsyncGossip` guide and the README, with one worker and little data.
 
-Snippets for frameworks that are not installed are skipped.
+`test_frameworks.py` runs those for frameworks.
 """
 
 from __future__ import annotations
 
-import os
 import re
-from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -108,54 +106,3 @@ def test_a_worker_of_several_ranks(names: dict[str, Any]) -> None:
     names["optimizer"].step()
     assert names["gossip"].statistics()["steps"] == 1
     names["gossip"].close()
-
-
-def test_lightning(names: dict[str, Any]) -> None:
-    names["lightning"] = lightning = pytest.importorskip("lightning")
-    exec(having("lightning.Callback"), names)
-
-    class Net(lightning.LightningModule):
-        def __init__(self) -> None:
-            super().__init__()
-            self.net = names["model"]
-
-        def training_step(self, batch: Any, _: int) -> torch.Tensor:
-            return names["loss_fn"](self.net(batch[0]), batch[1])
-
-        def configure_optimizers(self) -> torch.optim.Optimizer:
-            return names["optimizer"]
-
-    silent = {"logger": False, "enable_progress_bar": False, "enable_checkpointing": False}
-    callback = names["Gossip"]()
-    trainer = lightning.Trainer(max_epochs=5, accelerator="cpu", devices=1, callbacks=[callback], **silent)
-    trainer.fit(Net(), names["loader"])
-    assert callback.gossip.statistics()["steps"] == 20
-    assert learnt(names)
-
-
-def test_transformers(names: dict[str, Any], tmp_path: Path) -> None:
-    names |= {"transformers": (transformers := pytest.importorskip("transformers")), "dist": mock.Mock(), "os": os}
-    exec(having("TrainerCallback"), names)
-
-    class Net(nn.Module):
-        def __init__(self) -> None:
-            super().__init__()
-            self.net = names["model"]
-
-        def forward(self, x: torch.Tensor, labels: torch.Tensor) -> dict[str, torch.Tensor]:
-            return {"loss": names["loss_fn"](self.net(x), labels)}
-
-    callback = names["Gossip"]()
-    data = [{"x": x, "labels": y} for x, y in names["loader"].dataset]
-    silent = {"report_to": [], "disable_tqdm": True, "save_strategy": "no"}
-    settings = transformers.TrainingArguments(str(tmp_path), max_steps=5, use_cpu=True, **silent)
-    transformers.Trainer(Net(), settings, train_dataset=data, callbacks=[callback]).train()
-    assert callback.gossip.statistics()["steps"] == 5
-
-
-def test_accelerate(names: dict[str, Any]) -> None:
-    accelerate = pytest.importorskip("accelerate")
-    names["Accelerator"] = partial(accelerate.Accelerator, cpu=True)
-    names["DataLoaderConfiguration"] = accelerate.DataLoaderConfiguration
-    exec(having("accelerator.prepare"), names)
-    assert names["gossip"].statistics()["steps"] == 4
