@@ -93,7 +93,7 @@ def test_alone_all_is_as_without_gossip(kind: str) -> None:
 @pytest.mark.parametrize("constants", [ACID, Constants.baseline()])
 @pytest.mark.parametrize("kind", CHANGES)
 def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
-    """x and x̃ move by the same amount as the model, also if an averaging has changed x in the meantime."""
+    """A large change replaces x and x̃; others shift them, and so keep an averaging that was made meanwhile."""
     model = network()
     worker = ModelVectors([*model.parameters()], constants)
     sent = worker.x.clone()
@@ -104,8 +104,10 @@ def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
     CHANGES[kind](model)
     moved = flat(model) - before
     worker.step(worker.touched())
-    torch.testing.assert_close(worker.x, x + moved)
-    torch.testing.assert_close(worker.x_tilde, x_tilde + moved)
+    is_loaded = torch.cat([part.any().expand_as(part) for part in moved.split([32, 8, 16, 2])]) & bool(worker.era)
+    assert bool(worker.era) == (moved.norm() > 0.1 * before.norm() and ".data" not in kind)
+    torch.testing.assert_close(worker.x, torch.where(is_loaded, flat(model), x + moved))
+    torch.testing.assert_close(worker.x_tilde, torch.where(is_loaded, flat(model), x_tilde + moved))
     worker.show()
     torch.testing.assert_close(flat(model), worker.x, rtol=0, atol=0)
     assert not worker.touched()
@@ -141,7 +143,7 @@ def test_replaced_weights_are_an_era(monkeypatch: pytest.MonkeyPatch) -> None:
     model = network()
     worker = ModelVectors([*model.parameters()], ACID)
     eras = []
-    for change in ("nothing", "clipped", "clipped", "a checkpoint", "nothing", "a checkpoint"):
+    for change in ("nothing", "clipped", "a layer drawn anew", "a checkpoint", "nothing", "a checkpoint"):
         CHANGES[change](model)
         worker.step(worker.touched())
         worker.show()

@@ -7,10 +7,13 @@ model receives the current x (`parameters`). A service process directs means ove
 
 from __future__ import annotations
 
+import atexit
 import contextlib
+import copy
 import math
 import os
 import time
+from collections import Counter
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any, cast
@@ -28,13 +31,17 @@ from torch.nn.parameter import is_lazy
 from unlocked.errors import SettingError, choose
 from unlocked.gossip.compression import bits_of
 from unlocked.gossip.distributed import buffers, start
+from unlocked.gossip.distributed._edits import _total_norm
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
 from unlocked.gossip.distributed.parameters import ModelVectors, layout_of, real, trained
 from unlocked.gossip.distributed.rendezvous import interface_address
 from unlocked.gossip.distributed.steps import Steps, module_of
+from unlocked.gossip.distributed.wire import _join_threads
 
 VERSION = 2  # format of `state_dict`; states of version 1 have no version number
+_EXIT_SECONDS = 6.0  # for which the end of the process waits for gossip's threads
+_UNCLOSED: set[AsyncGossip] = set()
 
 
 class AsyncGossip:
@@ -126,7 +133,7 @@ class AsyncGossip:
         self._stepped: float | None = None  # time of the last step, or None if the next gradient is not to be timed
         self._waited = 0.0  # seconds
         self._distance = math.nan  # consensus distance in the last mean
-        self._closing = self._sharing = False
+        self._closing = self._sharing = self._is_reading = False
         self._joining = _guest is not None  # if so, its weights go into no mean
         self._steps = Steps(model, optimizer, self._vectors, self._advance, within, self._grow)
         try:
@@ -134,6 +141,8 @@ class AsyncGossip:
         except BaseException:
             self._steps.close()
             raise
+        self._steps._follow_changes(self._averaging)
+        _UNCLOSED.add(self)
 
     def _connect(self, group: start.Group | start.Guest, rate: float, **options: Any) -> None:
         """Connect to the service and to the neighbours. Averagings start with the first step."""
@@ -176,7 +185,8 @@ class AsyncGossip:
 
         `make` is a function that makes the step if `optimizer.step` does not, e.g. `lambda: scaler.step(optimizer)`.
         Calling `optimizer.step()` directly has the same effect; after it, this method does nothing until there is a new
-        gradient. Only with `wait` does it wait for averagings.
+        gradient. It waits for averagings only with `wait`, after a load, and for at most 50 ms if steps outrun those on
+        their own host.
         """
         return self._steps.make(make)
 
@@ -204,6 +214,8 @@ class AsyncGossip:
         self._counts["steps"] += 1
         if self._counts["steps"] % self._every:
             self._vectors.go_on(by_hand)
+            if self._averaging.frozen:
+                self._averaging.resume()
         else:
             self._take_part(by_hand)
         log, every = self._log
@@ -254,8 +266,8 @@ class AsyncGossip:
         self._steps.check()
         self._stepped = None
         self._averaging.freeze()
-        self._vectors.step(self._vectors.touched())
-        self._vectors.show()
+        self._steps._accept_change(is_final=True)
+        self._vectors._flush()
         with self._changed:
             self._sharing = True
             if self._service is not None:
@@ -290,11 +302,13 @@ class AsyncGossip:
         if self._part:
             raise SettingError("mean", f"rank {self._part} of a worker", "must be asked for by the worker's first rank")
         self._steps.check()
-        if self._vectors.outer is None:
-            self._vectors.take()
-        _, mean = self._mean_of("ask", timeout)
-        with self._vectors.locked():
-            x = self._vectors.x.clone() if mean is None else torch.from_numpy(mean.x)
+        self._is_reading = True
+        try:
+            _, mean = self._mean_of("ask", timeout)
+            x = self._read_x() if mean is None else torch.from_numpy(mean.x)
+        finally:
+            with self._changed:
+                self._is_reading = False
         pieces = dict(zip(map(id, self._vectors.parameters), self._vectors.pieces(x), strict=True))
         others = {} if mean is None else {id(own): value for own, value in mean.others}
         state = self._model.state_dict(keep_vars=True)
@@ -307,6 +321,16 @@ class AsyncGossip:
                     buffers.overwrite(state[name], others[id(own)])
         return state
 
+    def _read_x(self) -> Tensor:
+        """Return x; as a copy with the model's changes if no step can be under way."""
+        vectors = self._vectors
+        with vectors.locked():
+            if not (self._is_reading or vectors._edits.loads):
+                return vectors.x
+            x = vectors.x.clone()
+            vectors._preview(vectors._find_change(is_final=True), x)
+            return x
+
     def _sample(self) -> Sample:
         """Return what this worker brings to a mean. If `average_` has received one, wait until that is applied."""
         vectors = self._vectors
@@ -316,7 +340,7 @@ class AsyncGossip:
                 raise TimeoutError("an exchange has not ended in time")
         with vectors.locked():
             tensors = buffers.untrained(self._model, self._steps.watch.frozen)
-            return Sample(buffers.array_of(vectors.x), vectors.layout, not self._joining, tensors)
+            return Sample(buffers.array_of(self._read_x()), vectors.layout, not self._joining, tensors)
 
     def _mean_of(self, word: str, timeout: float | timedelta | None) -> tuple[int, Result | None]:
         """Request a mean by the message `word`. Return its number of workers and values, or (1, None) on failure."""
@@ -369,16 +393,23 @@ class AsyncGossip:
         with contextlib.suppress(SettingError):  # saving is possible even if training is not
             self._steps.check()
         own = self._averaging
-        outer = self._vectors.outer
-        rest = dict[str, Any]()
-        if outer is None:
-            self._vectors.take()
-        else:
-            rest = {"outer": outer.state_dict(), "ahead": self._vectors.ahead().cpu()}
-        with self._changed:
-            x, x_tilde, _, age = self._vectors.copies()
+        vectors = self._vectors
+        with vectors.locked():
+            if vectors._later:
+                vectors._mix()
+            change = vectors._find_change()
+            x = vectors.x.clone()
+            x_tilde = vectors.x_tilde.clone() if vectors.constants.momentum else x
+            ahead = vectors._preview(change, x, x_tilde)
+            age = vectors.age()
             counts = {**self._counts, "owed": own.owed}
             peers = {"asked": {**own.asked}, "answered": {**own.answered}}
+        x = x.cpu()
+        x_tilde = x_tilde.cpu() if vectors.constants.momentum else x
+        rest: dict[str, Any] = {"model_norm": _total_norm(vectors._values())}
+        if vectors.outer is not None:
+            rest |= {"outer": copy.deepcopy(vectors.outer.state_dict()), "ahead": ahead.cpu()}
+            vectors._reset_outer(change, rest["outer"]["state"])
         saved = buffers.persistent(self._model)  # resuming restores them, as the start has copied rank 0's
         rest["buffers"] = {name: own.detach().cpu().clone() for name, own in saved.items()}
         return {"version": VERSION, "x": x, "x_tilde": x_tilde, "age": age, "counts": counts, "peers": peers, **rest}
@@ -394,8 +425,8 @@ class AsyncGossip:
         with self._changed:
             own.owed = counts.pop("owed")
             self._counts = counts
-            own.asked.update(state["peers"]["asked"])
-            own.answered.update(state["peers"]["answered"])
+            own.asked = Counter(state["peers"]["asked"])
+            own.answered = Counter(state["peers"]["answered"])
             own.skip(counts["steps"] // self._every)
         own.forget()
         vectors.become(state["x"])
@@ -405,8 +436,9 @@ class AsyncGossip:
         if counts["timed"]:
             vectors.begin(counts["seconds"] / counts["timed"], state["age"])
         if vectors.outer is not None and "outer" in state:
-            vectors.outer.load_state_dict(state["outer"])
+            vectors.outer.load_state_dict(copy.deepcopy(state["outer"]))
             vectors.advance(state["ahead"])
+        vectors._edits.saved_norm = state.get("model_norm", math.nan)
         for name, buffer in buffers.persistent(self._model).items():
             value = state.get("buffers", {}).get(name)
             if value is not None and value.shape == buffer.shape and not buffer.is_meta:
@@ -417,6 +449,7 @@ class AsyncGossip:
         if self._closing:
             return
         self._closing = True
+        _UNCLOSED.discard(self)
         self._steps.close()
         self._averaging.hold()
         if self._service is not None:
@@ -430,6 +463,20 @@ class AsyncGossip:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+@atexit.register
+def _end_threads() -> None:
+    """End gossip's threads before Python does: one that it stops inside torch aborts the process."""
+    for gossip in [*_UNCLOSED]:
+        gossip._averaging._hang_up()
+        if gossip._service is not None:
+            gossip._service._closing.set()
+            gossip._service.close()
+    _join_threads(_EXIT_SECONDS)
+
+
+os.register_at_fork(after_in_child=_UNCLOSED.clear)
 
 
 def check(state: dict[str, Any], length: int) -> None:

@@ -190,6 +190,7 @@ class Averaging:
         self._waiting: Asked | None = None
         self._put_off = 0  # number of neighbours whose requests have to wait
         self._ended = self._renewing = self._advised = False
+        self._stopped = threading.Event()
 
     @property
     def owed(self) -> int:
@@ -240,7 +241,7 @@ class Averaging:
 
     def _redial(self, peer: int, pause: float) -> None:
         while True:
-            time.sleep(pause)
+            self._stopped.wait(pause)
             with self.changed:
                 if self._ended or peer in self._links or (place := self._places.get(peer)) is None:
                     self._dialling.remove(peer)
@@ -434,6 +435,13 @@ class Averaging:
     def close(self) -> None:
         """End the gossip after the averagings under way, and disconnect from all neighbours."""
         self.hold()
+        self._hang_up()
+        for thread in self.threads:
+            thread.join(2 * self.timeout)
+        self._memory.close()
+
+    def _hang_up(self) -> None:
+        """End the gossip and all its connections at once."""
         self.stop("closed")
         with self.changed:
             ends = [self.listener, *(link.sock for link in self._links.values())]
@@ -441,9 +449,6 @@ class Averaging:
             hang_up(sock)
         if self.listener is not None:
             self.listener.close()
-        for thread in self.threads:
-            thread.join(2 * self.timeout)
-        self._memory.close()
 
     # Called by any thread
 
@@ -452,6 +457,7 @@ class Averaging:
         with self.changed:
             self.down = self.down or reason
             self._ended = True
+            self._stopped.set()
             self._waiting = None
             self.freeze()
             self.changed.notify_all()

@@ -1,7 +1,8 @@
 """Keeps a model's parameters and its worker's vectors x and x_tilde synchronised.
 
-The model has its own copy of the parameters, and `read` contains the values that it last received from x. Any change of
-the model since then, by the optimiser, a loaded checkpoint or a manual edit, is added to x and x_tilde, too.
+The model has its own copy of the parameters, and `read` contains the values that it last received from x. Its steps and
+edits since then are added to x and x_tilde; only steps pass through an outer optimiser. Loaded weights replace x and
+x_tilde. `_edits` tells the three apart.
 
 The vectors have the widest dtype of the parameters; a complex number is two entries. A parameter of a narrower dtype
 receives rounded values. `read` contains these, so what the rounding leaves out stays in x.
@@ -13,7 +14,7 @@ import hashlib
 import math
 import time
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial, reduce
 from itertools import accumulate, pairwise
 from operator import is_
@@ -24,6 +25,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
+from unlocked.gossip.distributed._edits import _Change, _Edits
 from unlocked.gossip.distributed.vectors import Vectors, copy
 from unlocked.gossip.momentum import Constants, average_, descend_
 
@@ -161,8 +163,6 @@ class ModelVectors(Vectors):
         super().__init__(self._lay_out(parameters), constants, "exact")
         self._bind()
         self._shown = 0  # `moves` when the model last received x
-        # `_usual`: whether the last update of x included a manual change; `_by_hand`: whether the next one will
-        self._usual = self._by_hand = False
         self._eras = 0  # number of the latest era
         self._begun = -math.inf  # when it began
         self.outer: torch.optim.Optimizer | None = None
@@ -188,7 +188,10 @@ class ModelVectors(Vectors):
         self._starts = [0, *accumulate(own.numel() for own in self._own)]  # of the parameters in a vector
         self._written = False  # whether the last `step` has already done the work of `show`
         self._mark = self._marks()
-        self._norms: Sequence[Tensor] | None = None  # of the parameters after a step that is not yet added to x
+        self._edits = _Edits()
+        self._stepped = self._given  # the model's values after the last step
+        self._deferred: list[Tensor] = []  # memory for them, if that step is not yet added to x
+        self._is_stepping = False  # whether the first of several optimisers has stepped, and the last has not
 
     def grow(self, parameters: list[Tensor]) -> None:
         """Average these parameters from now on. For those that are new, x and x_tilde start with the model's values."""
@@ -227,7 +230,7 @@ class ModelVectors(Vectors):
         """
         if self._marks() == self._mark:
             return False
-        return self._norms is None or not all(map(torch.equal, self._norms, torch._foreach_norm(self._values())))
+        return not all(map(self._is_unchanged, range(len(self.parameters))))
 
     def moved(self) -> bool:
         """Return whether the model's values differ from those that it last received."""
@@ -239,32 +242,53 @@ class ModelVectors(Vectors):
             right = "must be a function that makes one: lambda x: torch.optim.SGD(x, lr=0.7)"
             raise SettingError("outer", type(outer).__name__, right)
         self._lead = nn.Parameter(self.x.clone())
+        self._deferred = self.pieces(self._lead.data)  # unused between the outer optimiser's steps
         self.outer = outer([self._lead])
 
     def go_on(self, by_hand: bool) -> None:
         """Continue after an optimiser step that is not yet added to x. `by_hand` is as in `step`."""
-        self._by_hand |= by_hand
+        with self.changed:
+            if by_hand:
+                self._accept(self._find_change())
+            self._deferred = self._deferred or self.pieces(torch.empty_like(self.read))
+            copy_all(self._deferred, self._values(), self._alike)
+            self._end_step(self._deferred)
+
+    def _end_step(self, values: list[Tensor]) -> None:
+        self._stepped = values
         self._mark = self._marks()
-        self._norms = torch._foreach_norm(self._values())
+        self._is_stepping = False
+        self._edits.end_step()
 
     def step(self, by_hand: bool = False) -> None:
         """Add the model's change to x and x_tilde, then copy the new x to `read`. `show` has to follow.
 
-        `by_hand` tells whether anything but the optimiser has changed the model.
+        `by_hand` says that the change is a load or an edit.
         """
         with self.locked():
-            self._follow(by_hand or self._by_hand)
+            if by_hand:
+                self._accept(self._find_change())
+            self._follow()
             self._shown = self.moves
-            self._by_hand = False
+
+    def _flush(self) -> None:
+        """Add deferred steps to x, and copy x to the model. Without any, the outer optimiser makes no step either."""
+        with self.locked():
+            if self.outer is None or self._is_stepping or self._stepped is not self._given:
+                self.step()
+            else:
+                self._mix(copy, self.read)
+            self.show()
 
     def take(self) -> None:
         """Add the model's change to x and x_tilde between two steps, without changing the model."""
         with self.locked():
             alone = self._alone()
-            self._follow(self.touched(), fresh=True)
+            self._accept(self._find_change())
+            self._follow(fresh=True)
             copy_all(self._given, self._values(), self._alike)
             self._shown = self.moves if alone else -1
-        self._mark = self._marks()
+            self._end_step(self._given)
 
     def _alone(self) -> bool:
         """Return whether x and the model differ only by the model's change since it last received x.
@@ -274,11 +298,8 @@ class ModelVectors(Vectors):
         rounded = self._narrow and self.moves
         return self._shown == self.moves and not (self.constants.momentum or rounded) and self.outer is None
 
-    def _follow(self, by_hand: bool, fresh: bool = False) -> None:
+    def _follow(self, fresh: bool = False) -> None:
         """Add the model's change to x and x_tilde, and copy the new x to `read`. Unless `fresh`, mix them first."""
-        if by_hand:
-            self._notice()
-        self._usual = by_hand
         if self._alone():  # copying keeps the result bit-identical to training without gossip
             copy_all(self._own, self._values(), self._alike)
             self._mix(copy, self.read, fresh=fresh)
@@ -332,22 +353,88 @@ class ModelVectors(Vectors):
     def advance(self, ahead: Tensor) -> None:
         """Add a change that `ahead` returned to the model, which has received x. The next `step` adds it to x."""
         copy_all(self._values(), self.pieces(self.read + ahead.to(self.x)), self._alike)
+        if ahead.any():
+            self.go_on(by_hand=False)
 
-    def _notice(self) -> None:
-        """Handle a manual change of the model.
+    def _is_unchanged(self, index: int) -> bool:
+        """Return whether a parameter has the values that the last step gave it."""
+        return torch.equal(self._stepped[index], real(self.parameters[index]).to(self.x))
 
-        If it replaces the weights, a new era starts, unless there was a manual change before the previous step as well
-        (e.g. clipped weights). If x is not finite, all vectors are reset to the model's values.
-        """
-        if not self._usual and not self.ahead().norm() <= ANEW * self.read.norm():
-            self._eras = self.era + 1
-            self._begun = time.monotonic()
-            self.replaced += 1
-        if not math.isfinite(self.x.norm() + self.x_tilde.norm()):
-            self.replaced += 1
-            copy_all(self._own, self._values(), self._alike)
-            for own in (self.x_tilde, self.read):
-                own.copy_(self.x)
+    def _count_load(self, index: int) -> bool:
+        """Note that a parameter is about to be loaded. Return whether x may be replaced at the next step."""
+        with self.locked():
+            if self._is_stepping:
+                self.go_on(by_hand=False)
+            self._edits.count_load(index, self._is_unchanged(index))
+            return bool(self._edits.loads)
+
+    def _needs_comparison(self) -> bool:
+        """Return whether `_find_change` is worth its time before a step, and note whether the model was written to."""
+        edits = self._edits
+        if self._is_stepping:
+            return False
+        is_written = self._marks() != self._mark
+        if self.outer is not None and not is_written:  # a sample, because writes through `.data` leave no mark
+            old, new = (torch.atleast_1d(p)[:1] for p in (self._stepped[-1], real(self.parameters[-1])))
+            is_written = not torch.equal(old, new.to(old))
+        if edits.loads:
+            return True
+        edits.is_edited |= is_written
+        return is_written and (self.outer is not None or not edits.was_edited or not self.x.sum().isfinite())
+
+    def _find_change(self, is_final: bool = False) -> _Change:
+        """Return what has happened to the model since the last step; see `_Edits.classify`."""
+        return _Change() if self._is_stepping else self._edits.classify(self._stepped, self._gathered(), ANEW, is_final)
+
+    def _apply(self, change: _Change, vectors: Iterable[Tensor]) -> None:
+        """Make a change of the model in vectors like x; `read` comes last. Without `outer`, edits go with the step."""
+        values = self._gathered()
+        for pieces in map(self.pieces, dict.fromkeys(vectors)):  # without momentum, x_tilde is x
+            for k in change.loaded:
+                pieces[k].copy_(values[k])
+            for k in change.edited if self.outer is not None else ():
+                pieces[k].sub_(self._stepped[k]).add_(values[k])
+
+    def _reset_outer(self, change: _Change, states: dict[Any, dict[str, Any]]) -> None:
+        """Remove from the `state` of an outer optimiser what it has learnt about weights that are replaced."""
+        if len(change.loaded) == len(self.parameters):
+            states.clear()
+        for value in (value for state in states.values() for value in state.values()):
+            if change.loaded and isinstance(value, Tensor) and value.shape == self.x.shape:
+                pieces = self.pieces(value)
+                torch._foreach_zero_([pieces[k] for k in change.loaded])
+
+    def _accept(self, change: _Change) -> None:
+        """Follow a change of the model. No averaging may be under way if it includes a load."""
+        with self.locked():
+            self._apply(change, (self.x, self.x_tilde, self.read))
+            if self.outer is not None:
+                self._reset_outer(change, self.outer.state)
+            if len(change.loaded) == len(self.parameters):
+                self._stepped = self._given
+            elif self._stepped is not self._given:
+                copy_all(self._stepped, self._values(), self._alike)
+            if change.loaded:
+                self.replaced += 1
+            if change.is_far:
+                self._eras = self.era + 1
+                self._begun = time.monotonic()
+            self._edits.is_edited |= bool(change.edited or change.loaded) and not self._edits.loads
+            self._edits.loads = {}
+            self._mark = self._marks()
+
+    def _preview(self, change: _Change, *copies: Tensor) -> Tensor:
+        """Bring copies of x and x_tilde up to date with the model. Return the steps that are left for `outer`."""
+        delta = self.read.clone()
+        self._apply(change, (*copies, delta))
+        torch._foreach_sub_(self.pieces(delta), self._gathered())
+        delta.neg_()
+        for vector in dict.fromkeys(copies):
+            if self._alone():
+                copy_all(self.pieces(vector), self._values(), self._alike)
+            elif self.outer is None:
+                vector.add_(delta)
+        return delta
 
     @property
     def era(self) -> int:
@@ -361,8 +448,7 @@ class ModelVectors(Vectors):
             copy_all(values, self._given, self._alike)
             for k in self._narrow:
                 self._given[k].copy_(values[k])
-        self._mark = self._marks()
-        self._norms = None
+        self._end_step(self._given)
         self._written = False
 
     def _pull(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:

@@ -5,6 +5,7 @@ Also refuses models and steps with which gossip would silently give wrong result
 
 from __future__ import annotations
 
+import functools
 import gc
 from collections.abc import Callable
 from typing import Any
@@ -13,12 +14,26 @@ import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
+from torch.optim.optimizer import register_optimizer_step_pre_hook
 
 from unlocked.errors import SettingError
-from unlocked.gossip.distributed.averaging import LOG
-from unlocked.gossip.distributed.parameters import ModelVectors, Watch
+from unlocked.gossip.distributed._edits import _hook_loads
+from unlocked.gossip.distributed.averaging import LOG, Averaging
+from unlocked.gossip.distributed.parameters import ModelVectors, Watch, optimised
 
 PARALLEL = "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"
+_OPEN: set[Steps] = set()
+
+
+@functools.cache
+def _hook_all_optimizers() -> None:
+    """Tell all open `Steps` of any optimiser's step. The hook stays, as other threads may be running torch's hooks."""
+
+    def announce(optimizer: torch.optim.Optimizer, *_: object) -> None:
+        for steps in [*_OPEN]:
+            steps._before_any_step(optimizer)
+
+    register_optimizer_step_pre_hook(announce)
 
 
 class Steps:
@@ -58,6 +73,42 @@ class Steps:
             self._hooks = [hooked.register_step_pre_hook(self._begins), hooked.register_step_post_hook(self._ended)]
         self._within = within
         self._guarded = False
+        self._model = model
+        self._hooked = hooked
+        self._averaging: Averaging | None = None
+        self._load_hooks: list[Any] = []
+
+    def _follow_changes(self, averaging: Averaging) -> None:
+        """From now on, bring loads and edits to the vectors before each step, so that `by_hand` is always False."""
+        self._averaging = averaging
+        self._known = {*map(id, self._vectors.parameters)}
+        for hook in self._load_hooks:
+            hook.remove()
+
+        def before_load(index: int) -> None:
+            if self._vectors._count_load(index):
+                averaging.freeze()  # or the old weights would reach neighbours that have loaded the new ones
+
+        self._load_hooks = _hook_loads(self._model, self._vectors.parameters, before_load)
+        _hook_all_optimizers()
+        _OPEN.add(self)
+
+    def _accept_change(self, is_final: bool = False) -> None:
+        """Bring what was loaded or edited since the last step to the vectors."""
+        if self._averaging is None:
+            self._by_hand = self._vectors.touched()
+        elif is_final or self._vectors._needs_comparison():
+            change = self._vectors._find_change(is_final)
+            if change.loaded:
+                self._averaging.hold()
+            self._vectors._accept(change)
+
+    def _before_any_step(self, optimizer: torch.optim.Optimizer) -> None:
+        """Let the step begin with the first of the model's optimisers."""
+        is_other = not (optimizer is self._hooked or self._inside or self._vectors._is_stepping)
+        if is_other and not self._known.isdisjoint(map(id, optimised(optimizer))):
+            self._accept_change()
+            self._vectors._is_stepping = True
 
     def make(self, make: Callable[[], Any] | None) -> Any:
         """Make one step by calling `make`, or `optimizer.step` if it is None, and return the result.
@@ -87,6 +138,8 @@ class Steps:
         if (parameters := self.watch.grown()) is not None:
             self._grow(parameters)
             self.watch.accept(parameters)
+            if self._averaging is not None and self in _OPEN:
+                self._follow_changes(self._averaging)
 
     def begin(self) -> None:
         """Prepare for a step, and `check` the trained parameters.
@@ -95,7 +148,7 @@ class Steps:
         `within`, and make them raise an error at their next use.
         """
         self.check()
-        self._by_hand = self._vectors.touched()
+        self._accept_change()
         if not self._guarded:
             self._guarded = True
             around = [one for one in wrappers(self._vectors.parameters) if one.process_group is not self._within]
@@ -131,7 +184,8 @@ class Steps:
 
     def close(self) -> None:
         """Remove all hooks."""
-        for hook in self._hooks:
+        _OPEN.discard(self)
+        for hook in self._hooks + self._load_hooks:
             hook.remove()
         self._hooks = []
 

@@ -20,6 +20,7 @@ import socket
 import stat
 import struct
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -123,9 +124,17 @@ def handshake(
 
 def start_thread(task: Callable[..., object], *arguments: Any) -> threading.Thread:
     """Start a thread that does not keep the process alive."""
-    thread = threading.Thread(target=task, args=arguments, daemon=True)
+    thread = threading.Thread(target=task, args=arguments, name=__name__, daemon=True)
     thread.start()
     return thread
+
+
+def _join_threads(seconds: float) -> None:
+    """Wait until the threads of `start_thread` have ended, for at most so many seconds in all."""
+    deadline = time.monotonic() + seconds
+    for thread in threading.enumerate():
+        if thread.name == __name__ and thread.is_alive():
+            thread.join(max(0.0, deadline - time.monotonic()))
 
 
 def admit(listener: socket.socket, welcome: Callable[[socket.socket], None]) -> None:
