@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from unlocked.planning.config import ROOT
-from unlocked.vision.networks import IN_BLOCKS
 
 ADDED = {
     "src/unlocked/gossip/topology.py": '''
@@ -33,11 +32,6 @@ def uniform(_clock: Clock, draws: np.random.Generator, count: int) -> np.ndarray
     "src/unlocked/forward_gradient/guesses.py": """
 
 register(Guess("sign_local", "sign of local", "#884400", "head", lambda gradient: gradient.sign(), trains_heads=True))
-""",
-    "src/unlocked/forward_gradient/targets.py": """
-
-mean = lambda whole, own: (whole + own) / 2
-register(Target("halfway", "halfway", "#448800", "", mean, uses_net=True, uses_heads=True))
 """,
     "src/unlocked/vision/data/stripes.py": '''"""Stripes: upright or lying."""
 
@@ -79,17 +73,17 @@ wheels:
   needs:
     - grid: &wheel
         { method: [acid, baseline], graph: wheel, workers: 6, rate: 1.0, clock.law: uniform, data.name: stripes,
-          model.name: logistic, optim.batch_size: 8, optim.epochs: 4, evaluation.points: 3, patience: 2.5 }
+          model.name: mlp, optim.batch_size: 8, optim.epochs: 4, evaluation.points: 3, patience: 2.5 }
 """,
     "configs/forward_gradient/items.yaml": """
 halves:
   kind: table
-  title: halfway between two targets
+  title: two targets
   caption: With the sign of the local guess.
   build: unlocked.papers.forward_gradient.items.tables.halves
   needs:
     - grid:
-        { target: [halfway, global], guess: sign_local, auxiliary: means, data.name: stripes, model.width: 0.0625,
+        { target: [intermediate, global], guess: sign_local, auxiliary: linear, data.name: stripes, model.width: 0.0625,
           optim.batch_size: 16, optim.epochs: 1, evaluation.points: 2, measure.batches: 1, measure.batch_size: 16 }
 """,
     "configs/claims.yaml": """
@@ -102,7 +96,7 @@ C1:
   needs:
     - grid:
         { method: [acid, baseline], graph: wheel, workers: 6, rate: 1.0, clock.law: uniform, data.name: stripes,
-          model.name: logistic, optim.batch_size: 8, optim.epochs: 4, evaluation.points: 3, patience: 2.5 }
+          model.name: mlp, optim.batch_size: 8, optim.epochs: 4, evaluation.points: 3, patience: 2.5 }
   parts:
     total:
       says: sum of the accuracies
@@ -119,28 +113,12 @@ def total(evidence: Evidence, *, measure: str, of: Settings, to: Settings) -> fl
     return evidence.value(measure, of) + evidence.value(measure, to)
 ''',
 }
-MODEL = '''def _logistic(classes: int, channels: int, size: int, _width: float) -> nn.Module:
-    """Logistic regression."""
-    return nn.Sequential(nn.Flatten(), nn.Linear(channels * size**2, classes))
-
-
-'''
-COST = '    "logistic": Network("logistic regression", 1, Law(first=10)),\n'
-AUXILIARY = """    elif name == "means":
-        net = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(channels, classes))
-"""
-COSTS = "".join(f'        "{net}": Law(last=1400),\n' for net in IN_BLOCKS)
 PUT = [  # file, existing text, text to insert before it
     (
         "papers/acid/settings.py",
         "    batch_norm: str = setting(",
         '    patience: float = setting(1.0, "what nobody needs", above=0)\n',
     ),
-    ("vision/models.py", "MODELS: dict[", MODEL),
-    ("vision/models.py", '    "resnet18": partial(', '    "logistic": _logistic,\n'),
-    ("vision/networks.py", '    "resnet18": Network(', COST),
-    ("vision/auxiliary.py", "    else:\n        net = _cnn(", AUXILIARY),
-    ("vision/networks.py", '    "copy": {\n', f'    "means": {{\n{COSTS}    }},\n'),
 ]
 
 
@@ -175,17 +153,16 @@ def output(root: Path, *words: str) -> str:
 
 
 def test_one_of_each_is_planned_trained_drawn_and_judged(copy: Path) -> None:
-    added = ("acid_wheels", "forward_gradient_halves", "forward_gradient_auxiliary_cost")
+    added = ("acid_wheels", "forward_gradient_halves")
     runs = {one["name"]: one["runs"] for one in json.loads(output(copy, "plan", "--json"))["items"]}
-    assert [len(runs[item]) for item in added] == [2, 2, 3]
+    assert [len(runs[item]) for item in added] == [2, 2]
     output(copy, "train", "--runs", *(run for item in added for run in runs[item]), "--runtime", "wandb=disabled")
     output(copy, "item", *added)
     figure = copy / "paper_figures/quick/acid/wheels.png"
     assert figure.stat().st_size > 10_000
     table = (copy / "paper_figures/quick/forward_gradient/halves.md").read_text()
-    assert "halfway, sign_local" in table
+    assert "intermediate, sign_local" in table
     assert "Stripes" in table
-    assert "8 blocks: means" in (copy / "paper_figures/quick/forward_gradient/auxiliary_cost.md").read_text()
     claims = {row["id"]: row for row in json.loads(output(copy, "claims", "--json"))}
     assert claims["C1"]["n"] == 1
     assert claims["C1"]["effect"] > 100

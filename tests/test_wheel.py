@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -159,3 +160,23 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path,
     built = len(list((ROOT / "paper_figures" / "reduced").glob("*/*.json")))
     assert f"{built} of {len(Plan('reduced').items)} figures and tables" in page
     assert {path.name for path in tmp_path.iterdir()} <= {"results", "paper_figures", "again", ".snakemake"}
+
+
+@pytest.mark.slow
+def test_the_page_on_own_methods_can_be_followed(site: Path, tmp_path: Path) -> None:
+    for path in (ROOT / "examples").glob("my_*.py"):
+        assert len(path.read_text().splitlines()) <= 30
+        shutil.copy(path, tmp_path)
+    page = (ROOT / "docs" / "own_method.md").read_text()
+    script = "\n".join([f'unlocked() {{ "{sys.executable}" -P -m unlocked "$@"; }}', *page.split("```")[1::2]])
+    environment = {key: value for key, value in os.environ.items() if not key.startswith("WANDB_")}
+    environment["PYTHONPATH"] = str(site)
+    done = subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    assert re.findall(r"chosen: (\d+) runs", done.stderr) == ["2", "2", "9"]
+    assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == 13
+    for name in ("report.html", "wandb_report_forward_gradient.json"):
+        assert "‡ sparse local guess" in (tmp_path / "results" / "quick" / name).read_text()
+    report = (tmp_path / "results/quick/wandb_report_acid.json").read_text()
+    assert re.search(r"but method=heavy_ball\. Paired difference .*?\] \(3 seeds\)", report)
+    assert "‡ heavy ball, β = 0.2" in (tmp_path / "paper_figures/quick/acid/figure_4.csv").read_text()

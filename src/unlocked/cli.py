@@ -90,10 +90,10 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
 
 
 def read_plan(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Plan:
-    from unlocked.planning.config import from_dotlist
+    from unlocked.planning.config import _read_runtime
     from unlocked.planning.plan import get_plan
 
-    return get_plan(arguments.scale, arguments.set, from_dotlist(arguments.runtime), only)
+    return get_plan(arguments.scale, arguments.set, _read_runtime(arguments.runtime), only)
 
 
 def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Sources:
@@ -467,6 +467,10 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
     if line := paths.install_hint(error) or str(
         (error if isinstance(error, PLAIN) else storage_error(error, place)) or ""
     ):
+        return 2, line
+    from unlocked._plugins import explain_error
+
+    if line := explain_error(error):
         return 2, line
     traceback.print_exc()
     return 1, named(error)

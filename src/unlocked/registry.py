@@ -1,4 +1,4 @@
-"""Checks user-defined graphs, distributions, statistics, data sets, guesses and targets when they are registered.
+"""Checks what is registered, such as graphs, guesses and models, and remembers which of it is a user's.
 
 `name_of` is for functions that are registered under their own names, `check` for everything else. Both raise a
 `SettingError` that names the kind, the name and the first problem.
@@ -7,11 +7,31 @@
 from __future__ import annotations
 
 import inspect
+import os
 import re
-from collections.abc import Callable, Container
-from typing import Any
+import sys
+import traceback
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, NamedTuple
 
 from unlocked.errors import SettingError
+
+# The setting that names an entry, its kind, and the module and name of its registry
+_REGISTRIES = (
+    ("guess", "guess", "forward_gradient.guesses", "GUESSES"),
+    ("target", "target", "forward_gradient.targets", "TARGETS"),
+    ("auxiliary", "auxiliary net", "vision.auxiliary", "_BUILDERS"),
+    ("model.name", "model", "vision.models", "MODELS"),
+    ("model.name", "model", "vision.blocks", "_CHAINS"),
+    ("graph", "graph", "gossip.topology", "GRAPHS"),
+    ("method", "gossip rule", "gossip.rules", "RULES"),
+    ("clock.law", "law", "gossip.clock", "LAWS"),
+    ("data.name", "data set", "vision.data.registry", "DATASETS"),
+)
+_ORIGINS: dict[tuple[str, str], str] = {}  # by kind and name: the file that has registered it; "" if it is built in
+_LOOKS: dict[tuple[str, str], tuple[str, str]] = {}  # label and colour of users' entries
+_STRICT: list[bool] = []  # not empty while a plugin is imported
 
 
 def check(kind: str, name: str, taken: Container[str], *problems: tuple[object, str]) -> None:
@@ -21,11 +41,15 @@ def check(kind: str, name: str, taken: Container[str], *problems: tuple[object, 
     """
     naming = (
         (not re.fullmatch(r"[a-z][a-z0-9_]*", str(name)), "must be lower-case letters, digits and _"),
-        (name in taken, f"is the name of another {kind} that is registered already"),
+        (
+            name in taken or (_STRICT and (kind, name) in _ORIGINS),
+            f"is the name of another {kind} that is registered already",
+        ),
     )
     for wrong, reason in (*naming, *problems):
         if wrong:
             raise SettingError(kind, name, reason)
+    _ORIGINS[kind, name] = _find_caller()
 
 
 def name_of(kind: str, function: Callable[..., Any], taken: Container[str], parameters: tuple[str, ...]) -> str:
@@ -42,3 +66,71 @@ def name_of(kind: str, function: Callable[..., Any], taken: Container[str], para
         (taking != parameters, f"must take ({', '.join(parameters)})"),
     )
     return function.__name__
+
+
+def _find_caller() -> str:
+    """Return the user's file that is registering something, or "" if a module of this package does."""
+    for frame, _ in traceback.walk_stack(sys._getframe()):
+        if not str(frame.f_globals.get("__name__")).startswith("unlocked."):
+            return frame.f_code.co_filename
+        if frame.f_code.co_name == "<module>":
+            break
+    return ""
+
+
+@contextmanager
+def _refusing_replacements() -> Iterator[None]:
+    """Refuse every repeated name, also those that a notebook may register again."""
+    _STRICT.append(True)
+    try:
+        yield
+    finally:
+        _STRICT.pop()
+
+
+def _require(kind: str, name: str, condition: object, right: str) -> None:
+    """Raise `SettingError` for a registered thing, with the user's file, unless the condition holds."""
+    if not condition:
+        raise SettingError(kind, name, right + (f" ({file})" if (file := _ORIGINS.get((kind, name))) else ""))
+
+
+def _check_shape(kind: str, name: str, result: Any, shape: Sequence[int], what: str = "its result") -> Any:
+    """Return what a registered thing has computed, or raise `SettingError` unless it is a tensor of this shape."""
+    found = tuple(result.shape) if hasattr(result, "requires_grad") else type(result).__name__
+    _require(kind, name, found == tuple(shape), f"{what} must be a tensor of shape {tuple(shape)}, not {found}")
+    return result
+
+
+def _set_look(kind: str, name: str, label: str, colour: str) -> None:
+    _require(kind, name, re.fullmatch(r"(#[0-9A-Fa-f]{6})?", str(colour)), "needs a colour like #0072B2, or none")
+    _LOOKS[kind, name] = str(label or name), colour
+
+
+def _find_look(setting: str, value: object) -> tuple[str, str]:
+    """Return label and colour for the value of a setting: those of a user's entry, else `setting=value` and none."""
+    looks = (_LOOKS.get((entry.kind, entry.name)) for entry in _list_entries({setting: value}.get))
+    return next(looks, None) or (f"{setting}={value}", "")
+
+
+class _Entry(NamedTuple):
+    """Something that a user has registered."""
+
+    kind: str
+    name: str
+    file: str
+    value: Any
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name} of {os.path.basename(self.file)}"
+
+
+def _list_entries(get_setting: Callable[[str], Any]) -> Iterator[_Entry]:
+    """Yield the users' entries that some settings name. Imports nothing."""
+    for setting, kind, module, registry in _REGISTRIES:
+        name = str(get_setting(setting))
+        if (value := getattr(sys.modules.get(f"unlocked.{module}"), registry, {}).get(name)) is None:
+            continue
+        function = next((getattr(value, key) for key in ("function", "build", "func") if hasattr(value, key)), value)
+        owner = str(getattr(function, "__module__", None))  # tells of entries that were assigned, not registered
+        if file := _ORIGINS.get((kind, name)) or ("" if owner.startswith("unlocked.") else owner):
+            yield _Entry(kind, name, file, value)

@@ -41,6 +41,7 @@ CARRIERS = (
     "errors",
     "settings",
     "registry",
+    "_plugins",
     "fingerprint",
     "_utils.console",
     "_utils.csv_reader",

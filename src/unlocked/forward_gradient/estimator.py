@@ -36,6 +36,7 @@ from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
 from unlocked.forward_gradient.projection import coefficient
 from unlocked.forward_gradient.spaces import Vector
+from unlocked.registry import _check_shape
 
 
 @dataclass
@@ -344,7 +345,8 @@ class _Estimation:
         outputs = step.outputs
         if guess.source == "noise":
             shapes = self.space.shapes(step).items()
-            return ((name, guess.function(self.draw(s, outputs.dtype, outputs.device))) for name, s in shapes)
+            drawn = ((name, self.draw(shape, outputs.dtype, outputs.device)) for name, shape in shapes)
+            return ((name, _check_shape("guess", guess.name, guess.function(z), z.shape)) for name, z in drawn)
         made = guess.function(_or_zeros(step.from_head, step) if guess.source == "head" else step.target)
         cotangent = _fitting("guess", self.method, made, step)
         if cotangent is step.target:
@@ -417,9 +419,8 @@ def _stacked(heads: dict[int, HeadPass]) -> tuple[Tensor, Tensor]:
 
 def _fitting(kind: str, method: Method, made: Tensor, step: BlockPass) -> Tensor:
     """Return what the function of a `target` or `guess` has made. Raise `SettingError` if it is no gradient."""
-    if made.dim() != step.outputs.dim():
-        shapes = f"{tuple(step.outputs.shape)}, not {tuple(made.shape)}"
-        raise SettingError(
-            kind, getattr(method, kind), f"its function must give a tensor like the block's outputs, {shapes}"
-        )
-    return made
+    shape = step.outputs.shape
+    fits = isinstance(made, Tensor) and made.dim() == len(shape)
+    if fits and all(size in (1, wanted) for size, wanted in zip(made.shape, shape, strict=True)):
+        return made.expand(shape) if made.shape != shape else made
+    return _check_shape(kind, getattr(method, kind), made, shape, "like the block's outputs, its function's result")

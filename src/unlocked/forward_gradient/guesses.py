@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from unlocked.errors import choose
-from unlocked.forward_gradient.targets import shown
+from unlocked.forward_gradient.targets import _with_look, shown
 from unlocked.registry import check
 
 if TYPE_CHECKING:
@@ -44,8 +44,8 @@ class Guess:
 
     Attributes:
         name: The name in settings: lower-case letters, digits and underscores.
-        label: The name in tables and legends.
-        colour: The colour in figures, as #RRGGBB.
+        label: The name in tables and legends; by default `name`.
+        colour: The colour in figures, as #RRGGBB; by default one is chosen.
         source: What `function` makes the guess from: `noise` (a random tensor in the space), `head` (the gradient of
             the auxiliary loss at the block's output, (N, ...)), `target` (the target there) or `nothing` (blocks are
             not trained).
@@ -58,9 +58,9 @@ class Guess:
     """
 
     name: str
-    label: str
-    colour: str
-    source: str
+    label: str = ""
+    colour: str = ""
+    source: str = "head"
     function: Callable[[Tensor], Tensor] = same
     trains_heads: bool = False
     redrawn: bool = False
@@ -92,7 +92,7 @@ def register(guess: Guess) -> None:
         (source != "head" and has_nets, f"comes from {source}: it has no auxiliary nets to train or redraw"),
         (guess.trains_heads and guess.redrawn, "cannot both train its auxiliary nets and redraw them"),
     )
-    GUESSES[guess.name] = guess
+    GUESSES[guess.name] = _with_look("guess", guess)
 
 
 names = GUESSES.keys

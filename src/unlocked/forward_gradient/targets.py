@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from unlocked.registry import check
+from unlocked.registry import _set_look, check
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -25,8 +25,8 @@ class Target:
 
     Attributes:
         name: The name in settings: lower-case letters, digits and underscores.
-        label: The name in tables and legends.
-        colour: The colour in figures, as #RRGGBB.
+        label: The name in tables and legends; by default `name`.
+        colour: The colour in figures, as #RRGGBB; by default one is chosen.
         exact: The name of the method in which the guess is this target itself, such as `backpropagation`.
         function: Computes the target at a block's output, (N, ...), from two gradients there: that of the net's loss,
             and that of the block's own loss. Either may be None if the target does not use it. With
@@ -39,8 +39,8 @@ class Target:
     """
 
     name: str
-    label: str
-    colour: str
+    label: str = ""
+    colour: str = ""
     exact: str = ""
     function: Callable[..., Tensor] = lambda whole, _own, _of_next=None: whole
     uses_net: bool = False
@@ -64,10 +64,17 @@ TARGETS: dict[str, Target] = {}  # in order of registration
 def shown(entry: Any) -> tuple[tuple[object, str], ...]:
     """Return the checks that guesses and targets share, for `registry.check`: pairs (whether it is wrong, message)."""
     return (
-        (not str(entry.label or "").strip(), "needs a label, which tables and legends show"),
-        (not re.fullmatch(r"#[0-9A-Fa-f]{6}", str(entry.colour)), "needs a colour for figures, like #0072B2"),
+        (not re.fullmatch(r"(#[0-9A-Fa-f]{6})?", str(entry.colour)), "needs a colour for figures, like #0072B2"),
         (not callable(entry.function), "needs a function that can be called"),
     )
+
+
+def _with_look(kind: str, entry: Any) -> Any:
+    """Return a guess or target with a label and a colour."""
+    _set_look(kind, entry.name, entry.label, entry.colour)
+    if entry.label and entry.colour:
+        return entry
+    return replace(entry, label=entry.label or entry.name, colour=entry.colour or "#7B3294")
 
 
 def register(target: Target) -> None:
@@ -89,7 +96,7 @@ def register(target: Target) -> None:
         (len(losses) == 1, "must come from somewhere: uses_net, uses_heads, uses_next"),
         (target.loss not in losses, "needs as loss: net, head, next (one that it uses), or None"),
     )
-    TARGETS[target.name] = target
+    TARGETS[target.name] = _with_look("target", target)
 
 
 names = TARGETS.keys

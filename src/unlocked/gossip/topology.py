@@ -19,7 +19,7 @@ import numpy as np
 
 from unlocked import seeding
 from unlocked.errors import SettingError, choose
-from unlocked.registry import name_of
+from unlocked.registry import _ORIGINS, _require, _set_look, name_of
 
 Build = Callable[[int, int], nx.Graph]  # (workers, seed); the seed matters for random graphs only
 
@@ -51,11 +51,14 @@ class Graphs(dict[str, Graph]):
 GRAPHS: dict[str, Graph] = Graphs()
 
 
-def graph(title: str, *, least: int = 2, lacks: Callable[[int], str] = lambda workers: "") -> Callable[[Build], Build]:
+def graph(
+    title: str = "", *, colour: str = "", least: int = 2, lacks: Callable[[int], str] = lambda workers: ""
+) -> Callable[[Build], Build]:
     """Register a function `(workers, seed) -> networkx.Graph` under its name.
 
     Args:
-        title: The graph's name in tables and figures.
+        title: The graph's name in tables and figures; by default the function's.
+        colour: Its colour in figures to which `compare` adds it, as #RRGGBB.
         least: The smallest number of workers.
         lacks: Returns what is wrong with a number of workers, e.g. "must be even", or an empty string.
 
@@ -69,7 +72,8 @@ def graph(title: str, *, least: int = 2, lacks: Callable[[int], str] = lambda wo
         made = function(least, 0)
         if sorted(made) != list(range(least)) or not nx.is_connected(made):
             raise SettingError("graph", name, f"with {least} workers must be connected and over 0..{least - 1}")
-        GRAPHS[name] = Graph(title, function, least, lacks)
+        _set_look("graph", name, title, colour)
+        GRAPHS[name] = Graph(title or name, function, least, lacks)
         return function
 
     return register
@@ -173,6 +177,9 @@ def build(name: str, workers: int, seed: int = 0) -> nx.Graph:
     """
     check(name, workers)
     result = GRAPHS[name].build(int(workers), seed)
+    if _ORIGINS.get(("graph", name)):
+        is_right = isinstance(result, nx.Graph) and {*result} == {*range(workers)} and nx.is_connected(result)
+        _require("graph", name, is_right, f"with {workers} workers must be connected and over 0..{workers - 1}")
     for _, _, edge in result.edges(data=True):
         edge.setdefault("weight", 1)
     return result

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import textwrap
+import unicodedata
 from collections.abc import Sequence
 from string import Template
 
@@ -56,6 +57,11 @@ SYMBOLS = {
     "→": r"$\to$",
     "~": r"$\sim$",
     "†": r"$\dagger$",
+    "‡": r"$\ddagger$",
+    "\\": r"\textbackslash{}",
+    "{": r"\{",
+    "}": r"\}",
+    "$": r"\$",
     "ξ": r"$\xi$",
     "θ": r"$\theta$",
     "|": "$|$",
@@ -111,8 +117,21 @@ $notes
 
 def text(value: str) -> str:
     """Return a text with special characters escaped and symbols replaced by LaTeX commands."""
-    pattern = "|".join([POWER, *map(re.escape, sorted(SYMBOLS, key=len, reverse=True))])
-    return re.sub(pattern, lambda found: rf"\textsuperscript{{{found[1]}}}" if found[1] else SYMBOLS[found[0]], value)
+    pattern = "|".join([POWER, *map(re.escape, sorted(SYMBOLS, key=len, reverse=True)), r"[^\x00-\x7f]"])
+    return re.sub(pattern, lambda found: rf"\textsuperscript{{{found[1]}}}" if found[1] else _spell(found[0]), value)
+
+
+def _spell(symbol: str) -> str:
+    """Return LaTeX for a symbol. One that pdflatex cannot set without further packages becomes its code point."""
+    if symbol in SYMBOLS:
+        return SYMBOLS[symbol]
+    if symbol in "βγδικνπρτυφψωΓΔΘΛΞΠΣΦΨΩ":
+        name = unicodedata.name(symbol).split()[-1].lower().replace("lamda", "lambda")
+        return f"$\\{name if symbol.islower() else name.capitalize()}$"
+    if symbol in "₀₁₂₃₄₅₆₇₈₉":
+        return f"$_{unicodedata.digit(symbol)}$"
+    is_latin = symbol < "ſ" and symbol not in "«»ÐðÞþĄąĘęĐđĦħĮįĸĿŀŉŊŋŦŧŲų"
+    return symbol if is_latin or symbol in "‘’“”—•€" else f"(U+{ord(symbol):04X})"
 
 
 def header(value: str, numeric: bool) -> str:

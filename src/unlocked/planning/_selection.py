@@ -9,13 +9,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
-from unlocked.planning.plan import Item, Plan
 from unlocked.planning.published import _parse_setting
+
+if TYPE_CHECKING:
+    from unlocked.planning.plan import Item, Plan
 
 
 @dataclass(frozen=True)

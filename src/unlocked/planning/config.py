@@ -22,6 +22,7 @@ import yaml
 from omegaconf import DictConfig, OmegaConf
 from omegaconf.errors import OmegaConfBaseException
 
+from unlocked._plugins import load_plugins
 from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked.errors import IdleSetting, SettingError, choose, one_line
@@ -85,6 +86,34 @@ def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
         except Exception as error:  # the parser of values raises errors of many types
             raise SettingError("override", text, one_line(error)) from None
     return to_plain(merged)
+
+
+@dataclass(frozen=True)
+class _OwnMethods(Settings):
+    """Runtime settings of a whole call, which no run stores."""
+
+    plugins: str = setting("", "your files or modules that register methods, e.g. mine.py,other.py")
+    compare: str = setting("", "adds methods to a table or figure: 'acid_table_4 method=acid with method=mine'")
+
+
+def _read_runtime(words: Iterable[str]) -> dict[str, Any]:
+    """Parse runtime settings. Those of `_OwnMethods` stay text, and add up if they are repeated."""
+    texts: dict[str, list[str]] = {}
+    for word in words:
+        key, _, text = word.partition("=")
+        key, text = (key, text) if key in dotted(_OwnMethods) else ("", word)
+        texts.setdefault(key, []).append(text)
+    return _join_own_methods(from_dotlist(texts.pop("", ())) | texts)
+
+
+def _join_own_methods(runtime: Mapping[str, Any]) -> dict[str, Any]:
+    """Return runtime settings in which those of `_OwnMethods` are single texts, and left out if they are empty."""
+    joined = dict(runtime)
+    for key, separator in (("plugins", ","), ("compare", ";")):
+        value = joined.pop(key, None) or ""
+        if text := separator.join(map(str, value)) if isinstance(value, (list, tuple)) else str(value):
+            joined[key] = text
+    return joined
 
 
 def to_plain(values: Any) -> dict[str, Any]:
@@ -323,6 +352,8 @@ def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
     """Make a run from settings with dotted names. Raises `SettingError` for one that this kind of run does not have."""
     migrations.refuse_removed(kind, flat)
     for key, value in flat.items():
+        if key == "runtime.plugins":
+            raise SettingError(key, value, "a run's file imports nothing: give it as --runtime plugins=FILE")
         if key not in dotted(kind):
             beside = [name for name in dotted(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
             near = ", ".join(difflib.get_close_matches(key, beside, n=3, cutoff=0.0))
@@ -387,11 +418,13 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
         changes: overrides of its settings, e.g. `["optim.lr=0.1"]`.
         runtime: how to execute the run, e.g. `["device=cuda"]`. Settings that its kind does not have are ignored.
     """
+    asked = flatten(_read_runtime(runtime))
+    load_plugins(asked.pop("plugins", ""))
     typed = from_dotlist(changes)
     run, idle = build_stored_run(to_plain(OmegaConf.merge(read_yaml(path), typed)), flatten(typed), path)
     if idle:
         say(f"{path}: ignored, because they have no effect on this run: {', '.join(idle)}")
-    if not (asked := flatten(from_dotlist(runtime))):
+    if not asked:
         return run
     for name in asked:
         choose("runtime", name, sorted(runtime_names(*PAPERS)))

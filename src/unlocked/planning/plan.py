@@ -18,6 +18,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
+from unlocked._plugins import load_plugins
 from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked.errors import SettingError, choose
@@ -25,6 +26,7 @@ from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped, captions, config, lr_sweep, published
+from unlocked.planning._additions import Addition, plan_additions
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
 from unlocked.planning.schema import SUFFIXES, ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
 from unlocked.settings import build, dotted, flatten, inside
@@ -59,6 +61,13 @@ class Item:
     cells: tuple[TableCell, ...] = ()  # the published cells that it shows, each with our runs
     left_out: int = 0  # how many of its `experiments` the scale does not run
     curves: tuple[TableCell, ...] = ()  # these experiments, as cells without a published value
+    additions: tuple[Addition, ...] = ()  # by the setting `compare`; their runs are among `runs`
+
+    def _without_additions(self) -> Item:
+        """Return the item as it is without the setting `compare`."""
+        added = {name for addition in self.additions for name in addition.runs.values()}
+        added -= {name for cell in self.experiments for name in cell.runs}
+        return replace(self, additions=(), runs=tuple(name for name in self.runs if name not in added))
 
     @property
     def experiments(self) -> tuple[TableCell, ...]:
@@ -139,8 +148,9 @@ class Plan:
         only: Iterable[str] | None = None,
     ) -> None:
         self.overrides = tuple(overrides)
+        self.runtime = config._join_own_methods(runtime or {})
+        load_plugins(self.runtime.get("plugins", ""))
         self.scale: Scale = config.load_scale(scale, self.overrides)
-        self.runtime = dict(runtime or {})
         self.possible_runs: dict[str, Run] = {}  # also those that are trained only if they are asked for
         self.items: dict[str, Item] = {}
         self.claims: dict[str, Claim] = {}  # empty unless an item about claims is included
@@ -158,10 +168,17 @@ class Plan:
         for group, own in entries.items():
             if chosen := [key for key in own if f"{group}_{key}" in wanted]:
                 self._read_items(group, own, chosen, resolved)
+        self._add_comparisons(known)
         self.pilot = {paper: self._pilot_runs(paper) for paper in PAPERS} if only is None else {}  # run ids by cell
         self.runs = self._collect_runs()
         if only is None:
             self._tell_idle()
+
+    def _add_comparisons(self, known: list[str]) -> None:
+        for name, addition in [*plan_additions(self, self.runtime.get("compare", ""), known)]:
+            item = self.items[name]
+            runs = tuple(dict.fromkeys([*item.runs, *addition.runs.values()]))
+            self.items[name] = replace(item, runs=runs, additions=(*item.additions, addition))
 
     def _collect_runs(self) -> dict[str, Run]:
         needed = {*self.runs_of_pilot}.union(*(item.runs for item in self.items.values()))
@@ -220,7 +237,7 @@ class Plan:
     def _runtime_of(self, paper: str) -> dict[str, Any]:
         """Return the `runtime` settings that runs of this paper have. Refuse one that no paper has."""
         for name in self.runtime:
-            choose("runtime", name, sorted(runtime_names(*PAPERS)))
+            choose("runtime", name, sorted(runtime_names(*PAPERS) | dotted(config._OwnMethods)))
         return {name: value for name, value in self.runtime.items() if name in runtime_names(paper)}
 
     def _refuse_unknown(self, entries: Mapping[str, Mapping[str, Any]]) -> None:
@@ -278,7 +295,11 @@ class Plan:
         if not (cells or curves) or not (needed or all(cell.metric == "accuracy" for cell in cells)):
             return Item(group, key, entry, tuple(needed), tuple(cells))
         found = self._match_cells(group, [*curves, *cells], needed)
-        if curves and needed.keys() - {name for cell in found for name in cell.runs}:
+        others = sorted(needed.keys() - {name for cell in found for name in cell.runs})
+        if others and not curves and not self.scale.papers[group]._tabulates_other_runs:
+            right = f'is in no cell of this table; to add a row: --config compare="{group}_{key} CELLS with CHANGES"'
+            raise SettingError("needs", others[0], right)
+        if curves and others:
             found = [replace(cell, refusal="its figure shows other runs" * (not cell.runs)) for cell in found]
         else:
             found = [self._add_experiment(group, cell, seeds, needed, has_grids) for cell in found]
@@ -459,7 +480,7 @@ class Plan:
 
     def caption(self, item: Item) -> str:
         """Return the caption of an item. It begins with the data and the networks of its runs."""
-        runs = [self.possible_runs[name] for name in item.runs]
+        runs = [self.possible_runs[name] for name in item._without_additions().runs]
         own = item.config
         if own.paper_setting:
             first = captions.compare_settings(item.paper, own.paper_setting.strip(), runs, self.scale)
@@ -513,6 +534,7 @@ PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was prel
 
 def get_plan(scale: str, overrides: Iterable[str], runtime: Mapping[str, Any], only: Iterable[str] | None) -> Plan:
     """Return the preloaded plan if it has these settings (it may hold more than `only`), else a new `Plan`."""
+    load_plugins(config._join_own_methods(runtime).get("plugins", ""))
     wanted = scale, tuple(overrides), dict(runtime)
     known = (plan for plan in PRELOADED if (plan.scale.name, plan.overrides, plan.runtime) == wanted)
     return next(known, None) or Plan(*wanted, only)

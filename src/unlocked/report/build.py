@@ -19,6 +19,7 @@ from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.report._additions import add_methods
 from unlocked.report.sources import Sources
 from unlocked.report.sources import load_existing_records as load_existing_records
 from unlocked.settings import flatten
@@ -39,11 +40,12 @@ def _gather_context(item: Item, sources: Sources) -> Context:
     The papers' tables and figures and the claims say what was not run; our other items need all their runs.
     """
     plan = sources.plan
+    item = item._without_additions()
     wanted = [name for name in item.possible_runs if name in plan.runs]
     needs_histories = not item.cells or bool(item.curves) or any(cell.metric != "accuracy" for cell in item.cells)
     frames, others = sources._gather(wanted, needs_histories)
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
-    is_misplaced = bool(item.cells and wanted) and not sources.results.exists()
+    is_misplaced = bool(item.cells and wanted) and not sources.results.exists() and "compare" not in plan.runtime
     is_empty = frames.runs.empty and (bool(item.curves) or is_misplaced)
     if is_empty or (missing and not (item.experiments or item.paper == CLAIMS)):
         lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
@@ -90,8 +92,13 @@ def describe_rates(paper: str, plan: Plan) -> str:
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item, write its files to `figures/<scale>/<paper>/` and return their paths."""
-    known = _gather_context(item, Sources(plan, results, figures))
-    return output.save(draw_item(item, known), item.stem(figures, plan.scale.name), known)
+    return _write_item(item, Sources(plan, results, figures), figures)
+
+
+def _write_item(item: Item, sources: Sources, figures: Path) -> list[Path]:
+    known = _gather_context(item, sources)
+    drawn, known = add_methods(draw_item(item, known), item, known, sources)
+    return output.save(drawn, item.stem(figures, sources.plan.scale.name), known)
 
 
 def draw_item(item: Item, known: Context) -> output.Figure | Table:

@@ -36,15 +36,16 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     sources = Sources(plan, results, figures if has_table else FIGURES)
     stem = item.stem(Path(), plan.scale.name)
     try:
-        context = builds._gather_context(item, sources)
+        return builds._write_item(item, sources, figures)
     except builds._MissingRuns as missing:
+        if item.additions:
+            raise
         if not (path := FIGURES / stem.with_suffix(".csv")).is_file():
             shipped = DataError(f"{path}: {item.name} was not shipped; without reuse=shipped its runs are trained")
             raise shipped if plan.only_shipped else missing from None
         if not list_recorded(plan, results).isdisjoint(item.possible_runs):
             say(f"{item.name} keeps its shipped numbers, because {missing}")
         return _draw_numbers(item, Sources(plan, results, FIGURES), path, figures)
-    return output.save(builds.draw_item(item, context), figures / stem, context)
 
 
 def _draw_numbers(item: Item, sources: Sources, path: Path, figures: Path) -> list[Path]:

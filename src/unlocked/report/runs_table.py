@@ -22,10 +22,11 @@ from unlocked._utils.units import plural
 from unlocked.analysis.inference import FEWEST, summarise
 from unlocked.errors import DataError
 from unlocked.papers.run import Run
-from unlocked.planning import config, migrations
+from unlocked.planning import migrations
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 from unlocked.store import archive, integrity
+from unlocked.store.migrations import _build_recorded_run
 from unlocked.store.record import Record
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
@@ -93,7 +94,7 @@ def write(sources: Sources, path: Path) -> Path:
 def _read_packed(path: Path, results: Path, only: Container[str] | None = None) -> Iterator[Record]:
     """Yield the records in a file of `write`, with the device and threads of their training instead of the plan's."""
     for line, history in archive.read(path, only) if path.is_file() else ():
-        run = config.run_from(line["settings"])
+        run = _build_recorded_run(line["settings"], line["summary"], path)
         yield Record(integrity.folder_of(results, run), run, history, line["summary"])
 
 
@@ -109,7 +110,9 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     packed = {one.run_id: one.run for one in _read_packed(path, sources.results)}
     made = archive.restore_records(path, sources.results, packed)
     others = sum(name not in plan.possible_runs for name in made)
-    apart = f"; tables show {others} of them only with the --scale and --set of their training" * bool(others)
+    apart = f"; tables show {others} of them only with the --scale, --set and --runtime of their training" * bool(
+        others
+    )
     return f"{plural(len(made), 'run')} of {path} restored in {sources.results}{apart}"
 
 

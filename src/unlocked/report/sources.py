@@ -220,14 +220,16 @@ class Sources:
 
     def settings_of(self, names: Iterable[str]) -> pd.DataFrame:
         """Return the settings of runs, as far as they are planned: a row per run, a column per dotted name."""
-        known = {name: flatten(run.identity()) for name in names if (run := self.plan.runs.get(name))}
+        known = {name: flatten(run.identity()) for name in names if (run := self.plan.possible_runs.get(name))}
         return pd.DataFrame.from_dict(known, orient="index")
 
     def beside(self) -> list[Sources]:
         """Return the sources of this scale, then those of all other scales with results in the folder of figures."""
         own = self.plan.scale.name
         return [
-            self if name == own else Sources(Plan(name, runtime=self.plan.runtime), self.results, self.figures)
+            self
+            if name == own
+            else Sources(Plan(name, runtime=self.plan.runtime | {"compare": ""}), self.results, self.figures)
             for name in dict.fromkeys((own, *SCALES, *scale_names()))
             if name == own or self.found(name).is_dir()
         ]
@@ -295,6 +297,7 @@ class Sources:
         """Return the command line that builds a target with this scale, its changed settings and the device."""
         words = [*paths.PROGRAM.split(), target, "--config", f"scale={self.plan.scale.name}"]
         words += [f"set={' '.join(self.plan.overrides)}"] * bool(self.plan.overrides)
+        words += [f"{key}={self.plan.runtime[key]}" for key in ("plugins", "compare") if key in self.plan.runtime]
         device = self.plan.runtime.get("device", "cpu")
         return shlex.join(words + [f"device={device}"] * (device != "cpu"))
 

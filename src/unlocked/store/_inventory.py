@@ -40,7 +40,9 @@ class Inventory:
 
     def has_result(self, name: str) -> bool:
         """Return whether a run needs no training: its record is valid or, without one, it was shipped."""
-        return self.is_valid(name) if name in self.recorded else name in self.packed
+        if name in self.recorded:
+            return self.is_valid(name)
+        return name in self.packed and not self.runs[name]._list_plugins()  # a user's code may have changed since
 
     def was_drawn(self, item: Item) -> bool:
         """Return whether an item has files beside the packed runs. If not, these may lack the histories for it."""

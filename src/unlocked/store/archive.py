@@ -22,9 +22,9 @@ from pyarrow import parquet
 from unlocked._utils.atomic import atomically
 from unlocked.errors import DataError, named
 from unlocked.papers.run import Run, Runtime
-from unlocked.planning import config
 from unlocked.store import integrity, record
 from unlocked.store.integrity import unseal_summary
+from unlocked.store.migrations import _build_recorded_run
 from unlocked.store.record import HISTORY, Record
 from unlocked.vision.data import DATASETS
 
@@ -138,6 +138,6 @@ def restore_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> lis
     made = []
     for line, history in read(path, missing):
         summary = unseal_summary(line["summary"])
-        record.write(missing[summary["run_id"]], config.run_from(line["settings"]), history, summary)
+        record.write(missing[summary["run_id"]], _build_recorded_run(line["settings"], summary, path), history, summary)
         made.append(summary["run_id"])
     return made

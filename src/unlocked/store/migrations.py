@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from unlocked.errors import DataError
-from unlocked.papers.run import Run
+from unlocked.errors import DataError, SettingError
+from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
 from unlocked.planning.migrations import RemovedSettingError, check_format
 from unlocked.settings import setting
@@ -46,6 +46,29 @@ class UnsupportedRun(Run):
 
     def identity(self) -> dict[str, Any]:
         return {key: value for key, value in self.stored.items() if key != "runtime"}
+
+
+def _build_recorded_run(settings: Mapping[str, Any], summary: Mapping[str, Any], where: Path) -> Run:
+    """Return the run of stored settings. If it needs a plugin that is not loaded, it only holds these settings."""
+    try:
+        return config.build_stored_run(settings, {}, where)[0]
+    except RemovedSettingError:
+        return UnsupportedRun(settings["scale"], settings["seed"], stored=dict(settings))
+    except SettingError:
+        if "plugins" not in summary["provenance"]:
+            raise
+    runtime = Runtime(**{key: settings["runtime"][key] for key in ("device", "threads")})
+    run = _PluginRun(settings["scale"], settings["seed"], runtime=runtime, stored=check_format(settings, where))
+    vars(run).update(paper=settings["paper"], id=summary["run_id"], hash=summary["config_hash"])
+    return run
+
+
+@dataclass(frozen=True)
+class _PluginRun(UnsupportedRun):
+    """A recorded run whose plugin is not loaded."""
+
+    def settings(self) -> dict[str, Any]:
+        return self.stored
 
 
 def resolve_record_folder(folder: Path) -> Path:
@@ -103,13 +126,10 @@ def upgrade_summary(stored: dict[str, Any], run: Run | None) -> dict[str, Any]:
 def read_run(folder: Path) -> Run:
     """Return the run of a record.
 
-    If this version no longer supports such runs, the result is an `EndedRun` that only holds the stored settings.
+    If this version no longer supports such runs, the result is an `UnsupportedRun` with the stored settings.
     """
-    values = config.read_yaml(folder / "config.yaml")
-    try:
-        return config.build_stored_run(values, {}, folder)[0]
-    except RemovedSettingError:
-        return UnsupportedRun(values["scale"], values["seed"], stored=values)
+    summary = read_stored_summary(folder) if (folder / "summary.json").is_file() else {"provenance": {}}
+    return _build_recorded_run(config.read_yaml(folder / "config.yaml"), summary, folder)
 
 
 def read_summary(folder: Path) -> dict[str, Any]:

@@ -133,6 +133,7 @@ class Recorder:
                 "pieces": self.run.pieces,
                 "data": {name: getattr(data, name) for name in NO_DATA} if data else NO_DATA,
                 "resumed": self.resumed,
+                **({"plugins": plugins} if (plugins := [*map(str, self.run._list_plugins())]) else {}),
             },
         } | ({"reason": reason} if reason else {})
         record.write(self.folder, self.run, pd.DataFrame(self.rows, columns=list(record.HISTORY)), summary)

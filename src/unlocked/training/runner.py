@@ -19,7 +19,7 @@ from typing import Any
 
 import torch
 
-from unlocked import launcher
+from unlocked import fingerprint, launcher
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.errors import Interrupted, SettingError, storage_error
@@ -146,6 +146,8 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         if (seconds := run.estimate().seconds) > 60:
             print(f"{run.id} takes about {human_time(seconds)}", flush=True)
         prepare_torch(run)
+        if run._list_plugins():  # built-in code has generators of its own
+            torch.manual_seed(run.seed)
         allocator.release_freed_memory()
         training = build_training(run, data)
         recorder = Recorder(folder, run, items, stop)
@@ -180,6 +182,9 @@ def train(
     other.
     """
     runs = [run.with_local_data() for run in runs]
+    for run in filter(Run._list_plugins, runs):  # as the user's code is now, and before a training changes its state
+        vars(run).pop("pieces", None)
+        vars(run)["code"] = fingerprint.combined(run.pieces)
     where = launcher.set_rank_variables()
     for run in runs if again and not (where and where.rank) else ():
         integrity.override_validity(folder_of(results, run), "")

@@ -1,26 +1,50 @@
 """Auxiliary nets: small nets that compute class scores from a block's output, so that each block has a local loss.
 
-The auxiliary net of the last block is the classifier of the whole net. To add a kind of auxiliary net, add a case to
-`build` and its measured cost to `networks.HEADS`.
+The auxiliary net of the last block is the classifier of the whole net. `register` adds a kind of auxiliary net.
 """
 
 from __future__ import annotations
 
 import copy
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from inspect import signature
 
 import torch
 from torch import nn
 
+from unlocked import registry
 from unlocked.errors import choose
 from unlocked.vision import predsim
 from unlocked.vision.blocks import Blocks, normalisation
-from unlocked.vision.models import dense, draw_, fresh_weights
-from unlocked.vision.networks import AUXILIARIES
+from unlocked.vision.models import _check_logits, dense, draw_, fresh_weights
+from unlocked.vision.networks import HEADS
 
 HIDDEN = {"cnn": 32, "mlp": 1024}  # hidden channels or units at width 1
 SMALLEST_HIDDEN = 4
+_Build = Callable[..., nn.Module]
+
+
+def register(name: str, *, label: str = "", colour: str = "", costs_like: str = "cnn") -> Callable[[_Build], _Build]:
+    """Return a decorator that registers a function `(channels, classes) -> nn.Module` as a kind of auxiliary net.
+
+    The function may also take `hidden` (as for `cnn`), `norm`, `remaining`, `released` and `sides`; see `build`.
+
+    Args:
+        name: Its name in settings: lower-case letters, digits and underscores.
+        label: Its name in tables and legends; by default `name`.
+        colour: Its colour in figures, as #RRGGBB.
+        costs_like: The built-in one by which time and memory are estimated, e.g. for Slurm.
+    """
+    registry.check("auxiliary net", name, _BUILDERS)
+    registry._set_look("auxiliary net", name, label, colour)
+
+    def add(function: _Build) -> _Build:
+        HEADS.setdefault(name, HEADS[choose("costs_like", costs_like, HEADS)])
+        _BUILDERS[name] = function
+        return function
+
+    return add
 
 
 def build(
@@ -58,15 +82,11 @@ def build(
         init: How weights are initialised, see `models.draw_`.
         sides: Height and width of the block's output; only `predsim` uses them.
     """
-    if choose("auxiliary", name, AUXILIARIES) == "copy":
-        net = _copy(channels, classes, norm, remaining, released)
-    elif name == "predsim":
-        net = predsim.for_maps(channels, sides, classes)
-    elif name == "mlp":
-        layers = dense(4 * channels, hidden, hidden, hidden, classes, normalised=released)
-        net = nn.Sequential(nn.AdaptiveAvgPool2d(2), nn.Flatten(), *layers)
-    else:
-        net = _cnn(channels, classes, hidden, norm) if name == "cnn" else classifier(channels, classes, norm, pixels=2)
+    choose("auxiliary", name, _BUILDERS)
+    function = _BUILDERS[name]  # not as one entry in fingerprints: runs also build kinds that no setting names
+    offered = {"hidden": hidden, "norm": norm, "remaining": remaining, "released": released, "sides": sides}
+    net = function(channels, classes, **{key: offered[key] for key in offered if key in signature(function).parameters})
+    _check_logits("auxiliary net", name, net, (channels, *sides), classes)
     if init != "default":
         draw_(net[-1] if name == "copy" and released else net, init)
     return net
@@ -88,7 +108,7 @@ def build_all(
     16 blocks, and at least 4. Each auxiliary net is initialised from a separate seed derived from `seed`. `size` is the
     height and width of the images, to which `predsim` fits its pooling.
     """
-    full = HIDDEN.get(name, 0) // (2 if len(network.modules) == 16 else 1)
+    full = HIDDEN.get(name, HIDDEN["cnn"]) // (2 if len(network.modules) == 16 else 1)
     hidden = max(SMALLEST_HIDDEN, round(full * (network.width if width is None else width)))
     auxiliaries = nn.ModuleList()
     for index, channels in enumerate(network.channels[:-1]):
@@ -134,6 +154,19 @@ def counts(module: nn.Module, input_shape: Sequence[int]) -> tuple[int, int]:
     return sum(p.numel() for p in module.parameters() if p.requires_grad), int(flops)
 
 
+def _linear(channels: int, classes: int, norm: str) -> nn.Module:
+    return classifier(channels, classes, norm, pixels=2)
+
+
+def _mlp(channels: int, classes: int, hidden: int, released: bool) -> nn.Module:
+    layers = dense(4 * channels, hidden, hidden, hidden, classes, normalised=released)
+    return nn.Sequential(nn.AdaptiveAvgPool2d(2), nn.Flatten(), *layers)
+
+
+def _predsim(channels: int, classes: int, sides: Sequence[int]) -> nn.Module:
+    return predsim.for_maps(channels, sides, classes)
+
+
 def _cnn(channels: int, classes: int, hidden: int, norm: str) -> nn.Module:
     layers = [nn.Conv2d(channels, hidden, 1, bias=False), normalisation(norm, hidden), nn.ReLU()]
     for _ in range(3):
@@ -148,3 +181,6 @@ def _copy(channels: int, classes: int, norm: str, remaining: Sequence[nn.Module]
     with torch.no_grad():
         last = body.eval()(torch.zeros(1, channels, 8, 8)).shape[1]
     return nn.Sequential(*body, classifier(last, classes, norm)).train()
+
+
+_BUILDERS: dict[str, _Build] = {"cnn": _cnn, "mlp": _mlp, "linear": _linear, "copy": _copy, "predsim": _predsim}

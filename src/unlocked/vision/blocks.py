@@ -5,14 +5,20 @@ The classifier does not belong to a block: it is the last auxiliary net (`unlock
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import torch
 from torch import Tensor, nn
 
+from unlocked import registry
 from unlocked.errors import choose
-from unlocked.vision.models import RESNET_PLANES, Shortcut, draw_, fresh_weights
-from unlocked.vision.networks import IN_BLOCKS, STEMS, scaled
+from unlocked.vision.models import RESNET_PLANES, Shortcut, _try_module, _unstride_narrow_, draw_, fresh_weights
+from unlocked.vision.networks import IN_BLOCKS, NETWORKS, STEMS, _add_network, scaled
+
+_Build = Callable[[int, float], Sequence[nn.Module]]
+_CHAINS: dict[str, _Build] = {}  # users' nets
+_TRIED_SIZE = 64  # pixels of the images by which their channels and strides are found
 
 
 @dataclass(frozen=True)
@@ -63,6 +69,10 @@ def build(
     Raises:
         SettingError: If the name is unknown or the width leaves a layer without channels.
     """
+    if name in _CHAINS:
+        registry._require("model", name, stem == "small", "has its own first layers: set model.stem=small")
+        with fresh_weights(seed, "blocks"):
+            return _build_chain(name, channels, width, norm, init)
     plain = choose("model", name, IN_BLOCKS) == "resnet18_16"
     before = scaled(RESNET_PLANES[0], width)
     units: list[tuple[nn.Module, int]] = []  # modules and their output channels
@@ -85,6 +95,48 @@ def build(
         strides = strides[::4]
     modules, all_channels = zip(*units, strict=True)
     return Blocks(width, norm, nn.ModuleList(modules), all_channels, init, tuple(strides[1:]))
+
+
+def register(
+    name: str, *, label: str = "", colour: str = "", costs_like: str = "resnet18_8"
+) -> Callable[[_Build], _Build]:
+    """Return a decorator that registers a function `(channels, width) -> blocks` for runs of forward gradients.
+
+    The blocks are two or more modules that map feature maps (N, C, H, W) of any size to such; a classifier is added.
+
+    Args:
+        name: Its name in settings: lower-case letters, digits and underscores.
+        label: Its name in tables and legends; by default `name`.
+        colour: Its colour in figures, as #RRGGBB.
+        costs_like: The built-in one by which time and memory are estimated, e.g. for Slurm.
+    """
+    registry.check("model", name, NETWORKS)
+    registry._set_look("model", name, label, colour)
+
+    def add(function: _Build) -> _Build:
+        with fresh_weights(0):
+            count = len(function(3, 1.0))
+        registry._require("model", name, count > 1, "must have at least two blocks")
+        _add_network(name, costs_like, count)
+        _CHAINS[name] = function
+        return function
+
+    return add
+
+
+def _build_chain(name: str, channels: int, width: float, norm: str, init: str) -> Blocks:
+    modules = nn.ModuleList(_CHAINS[name](channels, width))
+    _unstride_narrow_(modules)
+    if init != "default":
+        draw_(modules, init)
+    features = torch.zeros(2, channels, _TRIED_SIZE, _TRIED_SIZE)
+    shapes = []
+    for index, block in enumerate(modules):
+        features = _try_module("model", name, block, features)
+        registry._require("model", name, getattr(features, "ndim", 0) == 4, f"block {index} must return (N, C, H, W)")
+        shapes.append((features.shape[1], max(1, _TRIED_SIZE // features.shape[2])))
+    all_channels, strides = zip(*shapes, strict=True)
+    return Blocks(width, norm, modules, all_channels, init, strides)
 
 
 def _original_stem(channels: int, after: int, norm: str) -> nn.Sequential:

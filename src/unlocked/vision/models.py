@@ -1,26 +1,28 @@
 """Models that are trained end to end, from a tiny perceptron to torchvision's ResNets.
 
-Every model maps images (B, channels, size, size) to logits (B, classes). To add one, write a function that builds it,
-enter it in `MODELS`, and add its measured cost to `networks.NETWORKS`.
+Every model maps images (B, channels, size, size) to logits (B, classes). `register` adds one.
 """
 
 from __future__ import annotations
 
+import copy
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from itertools import pairwise
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from unlocked import seeding
-from unlocked.errors import choose
-from unlocked.vision.networks import SMALL_IMAGE, scaled
+from unlocked import registry, seeding
+from unlocked.errors import choose, named
+from unlocked.vision.networks import NETWORKS, SMALL_IMAGE, _add_network, scaled
 
+_Build = Callable[[int, int, int, float], nn.Module]
 MLP_UNITS = (64, 64)
 CONV_STAGES = ((16, 1), (32, 2), (64, 2))  # channels at width 1, and stride
 RESNET_PLANES = (64, 128, 256, 512)
@@ -83,7 +85,54 @@ def build(
     """
     make = MODELS[choose("model", name, MODELS)]
     with fresh_weights(seed, "init"):
-        return make(classes, channels, size, width)
+        return _check_logits("model", name, make(classes, channels, size, width), (channels, size, size), classes)
+
+
+def register(name: str, *, label: str = "", colour: str = "", costs_like: str = "conv") -> Callable[[_Build], _Build]:
+    """Return a decorator that registers a function `(classes, channels, size, width) -> nn.Module` for gossip's runs.
+
+    Args:
+        name: Its name in settings: lower-case letters, digits and underscores.
+        label: Its name in tables and legends; by default `name`.
+        colour: Its colour in figures, as #RRGGBB.
+        costs_like: The built-in one by which time and memory are estimated, e.g. for Slurm.
+    """
+    registry.check("model", name, NETWORKS)
+    registry._set_look("model", name, label, colour)
+
+    def add(function: _Build) -> _Build:
+        _add_network(name, costs_like, blocks=1)
+        MODELS[name] = function
+        return function
+
+    return add
+
+
+def _try_module(kind: str, name: str, module: nn.Module, inputs: Tensor) -> Any:
+    """Return the output of a copy of a user's module. Raises `SettingError` if it cannot take these inputs."""
+    try:
+        with torch.no_grad():
+            return copy.deepcopy(module).eval()(inputs)
+    except Exception as error:
+        registry._require(kind, name, False, f"must give a module for inputs {tuple(inputs.shape)}: {named(error)}")
+
+
+def _check_logits(kind: str, name: str, module: nn.Module, shape: tuple[int, ...], classes: int) -> nn.Module:
+    """Return a module. If it is a user's, first check that it maps samples of this shape to logits."""
+    if registry._ORIGINS.get((kind, name)):
+        logits = _try_module(kind, name, module, torch.zeros(2, *shape))
+        registry._check_shape(kind, name, logits, (2, classes), "the logits of two samples")
+        _unstride_narrow_(module)
+    return module
+
+
+def _unstride_narrow_(module: nn.Module) -> None:
+    """Give a user's narrow, strided 1×1 convolutions the workaround of `Shortcut`, or the process may crash."""
+    for layer in module.modules():
+        is_pointwise = isinstance(layer, nn.Conv2d) and (layer.kernel_size, layer.padding) == ((1, 1), (0, 0))
+        if is_pointwise and layer.stride != (1, 1) and layer.in_channels // layer.groups < VECTOR:
+            layer.register_forward_pre_hook(lambda _, x, stride=layer.stride: functional.avg_pool2d(x[0], 1, stride))
+            layer.stride = (1, 1)
 
 
 def dense(*sizes: int, normalised: bool = False) -> nn.Sequential:
@@ -178,7 +227,7 @@ def _stage(block: type[nn.Module], inputs: int, planes: int, blocks: int, stride
     return nn.Sequential(block(inputs, planes, stride, shortcut), *rest)
 
 
-MODELS: dict[str, Callable[[int, int, int, float], nn.Module]] = {  # arguments: classes, channels, size, width
+MODELS: dict[str, _Build] = {  # arguments: classes, channels, size, width
     "mlp": _mlp,
     "conv": _conv,
     "resnet18": partial(_resnet, "BasicBlock", (2, 2, 2, 2)),

@@ -1,4 +1,4 @@
-"""Chooses what a call with `cells` or `hours` trains and draws."""
+"""Chooses what a call with `cells`, `hours` or `compare` trains and draws."""
 
 from __future__ import annotations
 
@@ -45,8 +45,10 @@ class Choice:
 def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
     """Return what to train and to draw. Raises `SettingError` if no cell matches, or no run fits the hours."""
     scope = [plan.items[name] for name in request.targets or plan.default_items]
-    cells = _select(plan, scope, request)
-    ours = [] if request.cells else [item for item in scope if not item.config.cells_of]
+    compared = _select_compared(plan, scope, inventory, request)
+    cells = [*compared, *(_select(plan, scope, request) if request.cells or not compared else ())]
+    is_narrow = bool(request.cells or compared)
+    ours = [] if is_narrow else [item for item in scope if not item.config.cells_of]
     turns = _assign_turns(cells, ours)
     is_done = inventory.is_valid if request.again else inventory.has_result
     seconds = {name: inventory.estimate_seconds(name) for name in turns if not is_done(name)}
@@ -63,11 +65,31 @@ def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
     runs = {name: f"{TURNS[turns[name][0]]:<18}{human_time(seconds[name]):>8}  {name}" for name in chosen}
     if not request.hours:  # so that `--forcerun` reaches them
         runs |= {name: "" for name in turns if name in inventory.recorded and name not in runs}
-    asked = {one.item.name for one in cells} if request.cells else {item.name for item in scope if item.config.label}
+    asked = {one.item.name for one in cells} if is_narrow else {item.name for item in scope if item.config.label}
     touched = [item for item in scope if item.name in asked or not runs.keys().isdisjoint(item.possible_runs)]
-    items = [item.name for item in touched if _can_draw(item, inventory, runs, request)]
+    items = [item.name for item in touched if _can_draw(item, inventory, runs, is_narrow)]
+    paired = {name for selected in compared for addition in selected.item.additions for name in addition.runs}
+    if lacking := sum(name not in runs and not inventory.has_result(name) for name in paired):
+        notes.append(f"missing or outdated: {plural(lacking, 'run')} of the compared cells; again=true trains them")
     notes.append(f"chosen: {plural(len(chosen), 'run')}{takes}{later}")
     return Choice(runs, items, notes, request.cells, seconds)
+
+
+def _select_compared(plan: Plan, scope: Sequence[Item], inventory: Inventory, request: Request) -> list[Selected]:
+    """Return the cells of the setting `compare` with the added runs, and with their own if they are wanted `again`."""
+    cells = []
+    for item in (item for item in plan.items.values() if item.additions):
+        if item not in scope:
+            raise SettingError("compare", item.name, "is in none of the targets: leave them out")
+        is_blank = item.curves and not any(map(inventory.has_result, item._without_additions().possible_runs))
+        if is_blank and not (request.again or request.cells):
+            raise SettingError("compare", item.name, "has no curves at this scale yet: again=true trains them, too")
+        for addition in item.additions:
+            for cell in map(item.experiments.__getitem__, addition.places):
+                paired = tuple(name for name in cell.possible if name in addition.runs)
+                cells.append(Selected(item, cell, tuple(addition.runs[name] for name in paired)))
+                cells += [Selected(item, cell, paired)] * request.again
+    return cells
 
 
 def _select(plan: Plan, scope: Sequence[Item], request: Request) -> list[Selected]:
@@ -137,9 +159,9 @@ def _fit_budget(seconds: Mapping[str, float], request: Request) -> tuple[list[st
     return chosen, max(ends, default=0.0)
 
 
-def _can_draw(item: Item, inventory: Inventory, chosen: Iterable[str], request: Request) -> bool:
+def _can_draw(item: Item, inventory: Inventory, chosen: Iterable[str], is_narrow: bool) -> bool:
     """Return whether the call draws an item: the papers' from any runs, and ours, for `hours` alone, from all."""
     there = inventory.recorded.union(chosen, inventory.packed if inventory.was_drawn(item) else ())
     if item.experiments:
         return item.config.kind == "table" or not there.isdisjoint(item.possible_runs)
-    return not request.cells and there.issuperset(item.runs)
+    return not is_narrow and there.issuperset(item.runs)

@@ -73,10 +73,7 @@ class WorkflowSettings(Settings):
     hours: float | None = setting(
         None, "train only what fits into this time by its estimate; the next call goes on", above=0, most=1e6
     )
-    again: bool = setting(False, "with `cells` or `hours`: also train runs that are shipped")
-
-    def check(self) -> None:
-        self.refuse_idle("again", bool(self.cells or self.hours), "cells or hours")
+    again: bool = setting(False, "with `cells`, `hours` or `compare`: also train runs that are shipped")
 
 
 @dataclass(frozen=True)
@@ -103,7 +100,11 @@ class Setup:
             for key in runtime:
                 if key.partition(".")[0] in {*PAPERS, *dotted(config.ScaleHead)}:
                     raise SettingError("--config", key, f'is a setting of the scale: --config set="{key}=..."')
-                choose("--config", key, sorted(dotted(WorkflowSettings) | config.runtime_names(*PAPERS)))
+                choose(
+                    "--config",
+                    key,
+                    sorted(dotted(WorkflowSettings) | dotted(config._OwnMethods) | config.runtime_names(*PAPERS)),
+                )
             own = _read_settings(given)
             for paper in PAPERS:
                 published.read_user_values(paper)
@@ -120,10 +121,11 @@ class Setup:
         """Return this setup as options of the `unlocked` command, followed by the arguments `more`.
 
         `runtime` says whether to include the settings for how runs are executed. They are always included if only
-        shipped results are used, and so is the precision, on which the ids of runs depend.
+        shipped results are used, and so are those that decide which runs there are.
         """
         all_values = runtime or self.plan.only_shipped
-        values = [f"{key}={value}" for key, value in self.plan.runtime.items() if all_values or key == "precision"]
+        deciding = {"precision", *dotted(config._OwnMethods)}
+        values = [f"{key}={value}" for key, value in self.plan.runtime.items() if all_values or key in deciding]
         words = ["--scale", self.plan.scale.name, "--results", self.results]
         words += ["--set", *self.plan.overrides] if self.plan.overrides else []
         words += ["--runtime", *values] if values else []
@@ -136,6 +138,8 @@ class Setup:
     @property
     def _packs_runs(self) -> bool:
         """Whether `all` includes the table of runs, which needs some that are recorded here."""
+        if "compare" in self.plan.runtime:  # it may be the shipped one, in which a user's methods have no place
+            return False
         return bool(self.choice.runs) if self.choice else not self.plan.only_shipped
 
 
@@ -151,11 +155,13 @@ def _read_settings(given: dict[str, Any]) -> WorkflowSettings:
 
 
 def _choose(plan: Plan, own: WorkflowSettings, workflow: Any) -> tuple[Plan, Choice | None]:
-    """Return the plan with the cells that are recorded or asked for, and the choice that `cells` or `hours` make."""
+    """Return the plan with recorded and requested cells, and the choice of `cells`, `hours` or `compare`."""
     results = Path(own.results)
     if workflow is not None and not workflow.is_main_process:  # a cluster's job, whose run the main process chose
         return plan.including(plan.possible_runs), None
-    if not (own.cells or own.hours):
+    compares = "compare" in plan.runtime and not plan.only_shipped
+    if not (own.cells or own.hours or compares):
+        own.refuse_idle("again", False, "cells or hours, or compare")
         return plan.including(list_recorded(plan, results)), None
     if plan.only_shipped:
         raise SettingError("reuse", "shipped", "trains nothing: leave it out, `cells` and `hours` keep shipped runs")
@@ -235,6 +241,10 @@ class Display:
         setup = self.setup
         if setup.choice and setup.choice.cells:
             self._run_command("cells", setup.choice.cells)
+        elif compared := [item for item in setup.plan.items.values() if item.additions]:
+            for path in (Path(files_of(setup, item).get("md", "")) for item in compared):
+                lines = path.read_text(encoding="utf-8").splitlines() if path.is_file() else []
+                print(*(line for line in lines if line.startswith(("|", "‡"))), sep="\n")
         elif self.progress and any(setup.plan.items[job.rule.name].cells for job in self.progress._drawings):
             inventory = Inventory(setup.plan, setup.results, setup.figures)
             there = inventory.recorded.union(inventory.packed)
@@ -327,7 +337,7 @@ def item_code(item: Item) -> str:
     """
     own = item.config
     parts = [*map(fingerprint.function, (own.build, "unlocked.items.output.save")), own.title, own.caption]
-    parts += map(repr, item.cells)
+    parts += map(repr, (*item.cells, *item.additions))
     if own.kind == "table":
         parts += [
             fingerprint.function("unlocked.planning.published.add_published"),

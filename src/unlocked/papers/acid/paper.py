@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 from unlocked.errors import choose
+from unlocked.gossip.rules import RULES
 from unlocked.papers.acid import settings as runs
 from unlocked.papers.acid import study_settings as studies
 from unlocked.papers.acid.settings import AcidRun
@@ -39,8 +40,10 @@ def kind_of(settings: Mapping[str, Any]) -> type[AcidRun]:
     engine = settings.get("engine", "virtual")
     choose("engine", engine, dict.fromkeys(key[1] for key in KINDS if key[0] == study))
     method = settings.get("method", "acid")
-    choose("method", method, [key[2] for key in KINDS if key[:2] == (study, engine)])
-    return KINDS[study, engine, method]
+    kinds = {key[2]: kind for key, kind in KINDS.items() if key[:2] == (study, engine)}
+    if (study, engine) == ("training", "virtual"):
+        kinds |= {name: runs._RuleRun for name in RULES if name not in kinds}
+    return kinds[choose("method", method, kinds)]
 
 
 @dataclass(frozen=True)
@@ -89,6 +92,7 @@ def by_network() -> dict[str, Any]:
 class AcidScale(PaperScale):
     """A scale's settings for the figures and tables of this paper."""
 
+    _tabulates_other_runs: ClassVar[bool] = True
     regimes: dict[str, Any] = setting(
         None,
         "named training setups (groups of run settings) for figures, tables and claims; default: one per network "

@@ -10,7 +10,7 @@ import math
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from unlocked.gossip import topology
+from unlocked.gossip import rules, topology
 from unlocked.gossip.clock import Clock, Slowdown
 from unlocked.gossip.momentum import DYNAMICS
 from unlocked.gossip.schedule import PAIRINGS
@@ -73,7 +73,7 @@ class PartitionedData(Data):
 class Network(Model):
     """The network, of which every worker has a copy."""
 
-    name: str = setting("resnet18", "the network", names=networks.WHOLE)
+    name: str = setting("resnet18", "the network", names=lambda: networks._list_networks(in_blocks=False))
 
 
 @dataclass(frozen=True)
@@ -344,6 +344,14 @@ class Baseline(Gossip, NetworkRun):
 @dataclass(frozen=True)
 class Acid(Momentum, Baseline):
     """A²CiD² in virtual time."""
+
+
+@dataclass(frozen=True)
+class _RuleRun(Baseline):
+    """Gossip by a registered rule in virtual time."""
+
+    trainer: ClassVar[str] = "unlocked.papers.acid._rules._RuleTraining"
+    method: str = setting("baseline", "the rule", names=rules.RULES)
 
 
 @dataclass(frozen=True)

@@ -55,7 +55,11 @@ TARGET = "gradient to follow: of the net's loss (global), the block's own (local
 class BlockNet(Model):
     """A network that is cut into blocks."""
 
-    name: str = setting("resnet18_8", "the network; its name ends with the number of blocks", names=networks.IN_BLOCKS)
+    name: str = setting(
+        "resnet18_8",
+        "the network; its name ends with the number of blocks",
+        names=lambda: networks._list_networks(in_blocks=True),
+    )
     init: str = setting(
         "default",
         "initialisation of all layers: torch's default, or weights √6 times larger and biases of 0.01 (as_released)",
@@ -306,7 +310,7 @@ class LocalLearning(Trained):
 
     target: str = setting("local", "the block's own loss", names=("local",))
     guess: str = setting("local", "the target itself", names=("local",))
-    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.AUXILIARIES)
+    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.HEADS)
 
     def what(self) -> list[str]:
         return [self.target, self.guess, self.auxiliary]
@@ -406,7 +410,7 @@ class LocalNoise(GlobalNoise):
     """A target from auxiliary nets, projected onto random noise."""
 
     target: str = setting("local", TARGET, names=targets.names)
-    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.AUXILIARIES)
+    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.HEADS)
 
 
 @dataclass(frozen=True)
@@ -418,7 +422,7 @@ class HeadGuess(Projected):
         "gradient of auxiliary nets that are trained (local), redrawn in every step (ntk) or fixed (fixed_ntk)",
         names=lambda: guesses_from("head"),
     )
-    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.AUXILIARIES)
+    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.HEADS)
 
 
 def guesses_from(source: str) -> list[str]:

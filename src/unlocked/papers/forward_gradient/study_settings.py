@@ -21,7 +21,7 @@ class EstimatorError(Trained):
     study: str = setting("estimator_error", "error of the estimates of all guesses", names=("estimator_error",))
     target: str = setting("global", "the net's loss", names=("global",))
     guess: str = setting("local", "guess used in the training", names=("local",))
-    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.AUXILIARIES)
+    auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.HEADS)
     tangents: int = setting(1, "maximum number of random guesses that are averaged", least=1, most=100_000)
 
     def factor(self) -> float:

@@ -20,6 +20,7 @@ from multiprocessing.process import BaseProcess
 
 import torch
 
+from unlocked import _plugins
 from unlocked.errors import MachineError
 from unlocked.gossip.distributed import rendezvous
 from unlocked.gossip.distributed.rendezvous import START_SECONDS, Reception, farewell
@@ -64,9 +65,11 @@ def take_part(channel: Channel, find: Find) -> bool:
     return True
 
 
-def main(line: socket.socket, run: ProcessRun, data: Dataset) -> None:
+def main(line: socket.socket, run: ProcessRun, data: Dataset, plugins: Iterable[str] = ()) -> None:
     """Take part in one run. This is the main function of the processes that `start_local` starts."""
     ignore_stops()
+    for plugin in plugins:
+        _plugins.load_plugins(plugin)
     take_part(Channel(line), lambda _: (run, data))
 
 
@@ -80,7 +83,7 @@ def start_local(run: ProcessRun, data: Dataset) -> tuple[Channel, BaseProcess]:
     context.set_forkserver_preload([__name__, *(["torch._dynamo"] if run.method == "allreduce" else [])])
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # idle threads must not spin, because workers share cores
     here, there = socket.socketpair()
-    process = context.Process(target=main, args=(there, run, data), daemon=True)
+    process = context.Process(target=main, args=(there, run, data, [*_plugins.LOADED.values()]), daemon=True)
     process.start()
     there.close()
     return Channel(here), process

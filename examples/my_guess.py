@@ -1,0 +1,15 @@
+"""A plugin with a guess: the larger half of the local gradient. See docs/own_method.md."""
+
+from unlocked.forward_gradient.guesses import Guess, register
+
+KEPT = 0.5  # fraction of the entries
+
+
+def sparsify(gradient):
+    """Take the auxiliary loss's gradient at a block's output, (N, C, H, W), and keep each sample's largest entries."""
+    sizes = gradient.abs().flatten(1)
+    least = sizes.topk(round(KEPT * sizes.shape[1])).values[:, -1:]
+    return gradient * (sizes >= least).view(gradient.shape)
+
+
+register(Guess("sparse", label="sparse local guess", function=sparsify, source="head", trains_heads=True))

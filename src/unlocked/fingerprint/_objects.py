@@ -1,0 +1,135 @@
+"""Fingerprints of what users register. They are made from the objects in memory, so they need no source file.
+
+A function counts by its instructions, defaults and closure, and by the global values that it names. These are followed
+through the user's own modules. Of installed libraries only the names count.
+"""
+
+from __future__ import annotations
+
+import dis
+import functools
+import importlib
+import inspect
+import logging
+import secrets
+import site
+import sys
+import sysconfig
+from collections.abc import Iterator, Mapping
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from unlocked import fingerprint, registry
+from unlocked._utils.console import say
+from unlocked.errors import named
+from unlocked.fingerprint.normal_form import SHOWN
+
+_LIBRARIES = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
+_PLAIN = (type(None), type(...), bool, int, float, complex, str, bytes)
+_say_once = functools.cache(say)
+
+
+def digest_entry(entry: registry._Entry) -> str:
+    """Return the digest of a registered thing. If a part of it cannot be read, say so and return a random one."""
+    value = entry.value
+    if type(value).__module__.startswith("unlocked."):
+        value = {name: part for name, part in vars(value).items() if name not in SHOWN}
+    try:
+        return fingerprint.digest(*_Reader(entry.file).read(value))
+    except Exception as error:
+        _say_once(f"{entry} has no fingerprint ({named(error)}), so its runs are trained anew at every call")
+        return secrets.token_hex(8)
+
+
+def _list_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+    """Yield the instructions of a function and of those defined inside it."""
+    for instruction in dis.get_instructions(code):
+        if isinstance(instruction.argval, CodeType):
+            yield from _list_instructions(instruction.argval)
+        elif instruction.opname != "NOP":
+            yield instruction
+
+
+class _Reader:
+    """Turns objects into texts that are equal in every process. `file` is the user's, even if it is installed."""
+
+    def __init__(self, file: str) -> None:
+        self._file = file
+        self._seen: dict[int, tuple[int, object]] = {}  # the object is kept so that its id stays its own
+
+    def _is_library(self, module: str | None) -> bool:
+        top = str(module).partition(".")[0]
+        if top == "unlocked" or top in sys.builtin_module_names:
+            return True
+        path = str(
+            getattr(sys.modules.get(top), "__file__", None) or getattr(sys.modules.get(str(module)), "__file__", "")
+        )
+        return (
+            top != "__main__"
+            and path.startswith(_LIBRARIES)
+            and not self._file.startswith(path.removesuffix("__init__.py"))
+        )
+
+    def read(self, value: Any) -> Iterator[str]:
+        if type(value) in _PLAIN:
+            yield repr(value)
+        elif isinstance(value, (set, frozenset)):
+            yield from sorted(fingerprint.digest(*_Reader(self._file).read(part)) for part in value)
+        elif type(value) is tuple:
+            yield f"{len(value)} values"
+            for part in value:
+                yield from self.read(part)
+        elif id(value) in self._seen:
+            yield f"object {self._seen[id(value)][0]}"
+        else:
+            self._seen[id(value)] = len(self._seen), value
+            is_definition = isinstance(value, (FunctionType, type))
+            yield from self.read(self._split_definition(value) if is_definition else self._split_value(value))
+
+    def _split_definition(self, value: Any) -> tuple[Any, ...]:
+        """Return what decides the behaviour of a function or class."""
+        module = value.__globals__.get("__name__") if isinstance(value, FunctionType) else value.__module__
+        if self._is_library(module):
+            path = f"{module}.{value.__qualname__}"
+            if path.startswith("unlocked.") and fingerprint.exists(path):
+                return (fingerprint.training(path, named=frozenset()),)
+            return path, getattr(value, "__wrapped__", None)  # what a decorator such as `torch.no_grad` has wrapped
+        if isinstance(value, type):
+            members = {name: part for name, part in vars(value).items() if name not in (*SHOWN, "_abc_impl")}
+            return value.__bases__, {
+                name: part for name, part in members.items() if name[:2] != "__" or inspect.isfunction(part)
+            }
+        code = value.__code__
+        instructions = tuple((step.opname, step.argval) for step in _list_instructions(code))
+        names = [name for operation, name in instructions if isinstance(name, str)]
+        used = [
+            value.__globals__.get(name) for operation, name in instructions if operation in ("LOAD_GLOBAL", "LOAD_NAME")
+        ]
+        used += [importlib.import_module(name) for operation, name in instructions if operation == "IMPORT_NAME"]
+        used += [cell.cell_contents for cell in value.__closure__ or ()]
+        members_used = tuple(self._select_members(part, names) for part in used)
+        return instructions, code.co_varnames, value.__defaults__, value.__kwdefaults__, vars(value), members_used
+
+    def _select_members(self, value: Any, names: list[str]) -> Any:
+        """Return those members of a user's module that have one of these names; any other value as it is."""
+        if not isinstance(value, ModuleType) or self._is_library(value.__name__):
+            return value
+        found = {name: vars(value)[name] for name in names if name in vars(value)}
+        return {name: self._select_members(part, [n for n in names if n != name]) for name, part in found.items()}
+
+    def _split_value(self, value: Any) -> tuple[Any, ...]:
+        """Return the parts of any other object. Raises an error for those that cannot be pickled."""
+        if isinstance(value, logging.Logger) or (isinstance(value, ModuleType) and self._is_library(value.__name__)):
+            return (getattr(value, "__name__", ""),)
+        if isinstance(value, (Mapping, list)):
+            return type(value), *(value.items() if isinstance(value, Mapping) else value)
+        if isinstance(value, property):
+            return value.fget, value.fset
+        if hasattr(value, "__wrapped__"):  # static methods, cached functions
+            return (value.__wrapped__,)
+        if hasattr(value, "tolist"):  # tensors and arrays
+            return str(value.dtype), repr(value.tolist())
+        if inspect.isbuiltin(value) or inspect.ismethoddescriptor(value) or inspect.isdatadescriptor(value):
+            return getattr(value, "__qualname__", None), getattr(value, "__self__", None), getattr(value, "func", None)
+        parts = value.__reduce_ex__(4)
+        return tuple(tuple(part) if isinstance(part, Iterator) else part for part in parts)

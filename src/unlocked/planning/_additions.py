@@ -1,0 +1,84 @@
+"""Plans the runs that the setting `compare` adds to the papers' tables and figures.
+
+`forward_gradient_table_3 guess=local with guess=mine` selects cells as `cells` does, and repeats their runs with the
+changes after `with`. Each further `with` adds another method, and a semicolon starts another comparison.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from unlocked import registry
+from unlocked.errors import SettingError
+from unlocked.papers.run import Run
+from unlocked.planning import config
+from unlocked.planning._selection import _parse_words, select_cells
+from unlocked.settings import dotted, flatten, inside
+
+if TYPE_CHECKING:
+    from unlocked.planning.plan import Plan
+
+_EXAMPLE = "'acid_table_4 method=acid graph=ring with strength=0.25'"
+
+
+@dataclass(frozen=True)
+class Addition:
+    """A method that is not the paper's, in one table or figure."""
+
+    changes: str  # as settings, e.g. `guess=mine`
+    label: str
+    colour: str  # empty if it has none
+    places: tuple[int, ...]  # of the cells and curves that it is compared with, in the item's `experiments`
+    runs: Mapping[str, str]  # its runs, by those of these cells and curves
+
+
+def plan_additions(plan: Plan, text: str, known: list[str]) -> Iterator[tuple[str, Addition]]:
+    """Add the runs of all comparisons to the plan's possible ones. Yield each addition after the name of its item.
+
+    `known` are the names of all items, of which the plan may hold only some.
+    """
+    for comparison in filter(str.strip, text.split(";")):
+        selection, *methods = re.split(r"\s+with\s+", comparison.strip())
+        names, _ = _parse_words(selection)
+        if not methods or len(names) != 1 or names[0] not in known:
+            raise SettingError("compare", comparison, f"must be a table or figure, cells, and changes: {_EXAMPLE}")
+        for method in methods if names[0] in plan.items else ():
+            with inside("compare"):
+                yield names[0], _plan_addition(plan, selection, method)
+
+
+def _plan_addition(plan: Plan, selection: str, method: str) -> Addition:
+    words = re.split(r"\s+(?![^\[]*\])", re.sub(r"\s*=\s*", "=", method))
+    changes = flatten(config.from_dotlist(words))
+    for key, value in changes.items():
+        if key.partition(".")[0] in ("seed", "scale", "study", "runtime"):
+            raise SettingError(key, value, "cannot differ between the runs of a pair: give it before `with`, or apart")
+    cells = select_cells(plan, selection)
+    runs = {}
+    for selected in cells:
+        if not selected.runs:
+            raise SettingError("cells", selected.words, f"has no trainings here. {selected.cell.refusal}".strip())
+        for name in selected.runs:
+            run = _change_run(plan, plan.possible_runs[name], changes)
+            if run.id == name:
+                raise SettingError("with", method, f"changes nothing in {selected.words!r}: select other cells")
+            runs[name] = plan.possible_runs.setdefault(run.id, run).id
+    looks = [registry._find_look(key, value) for key, value in changes.items()]
+    colour = next((colour for _, colour in looks if colour), "")
+    places = tuple(selected.item.experiments.index(selected.cell) for selected in cells)
+    return Addition(" ".join(words), ", ".join(" ".join(label.split()) for label, _ in looks), colour, places, runs)
+
+
+def _change_run(plan: Plan, run: Run, changes: Mapping[str, Any]) -> Run:
+    """Return a run with some changes. Settings that only its new kind has are the scale's."""
+    factory = plan._bases[run.paper]
+    kept = flatten(run.settings())
+    if "space" in changes:  # the run has derived this from its own space
+        kept.pop("averaged", None)
+    kind = factory.paper.kind_of(factory.shared | kept | dict(changes))
+    settings = factory.shared | factory._recipe(kind, factory.shared | kept | dict(changes)) | kept
+    settings = {key: value for key, value in settings.items() if key in dotted(kind)}
+    return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()
