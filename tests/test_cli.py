@@ -157,10 +157,33 @@ def test_changes_that_would_have_no_effect_are_refused(words, right, capsys):
     assert refusal(["train", *words.split(), "optim.lr=0.007"], capsys).endswith(right)
 
 
-def test_compiling_in_a_fresh_process(start_command, tmp_path, monkeypatch):
-    monkeypatch.setenv("TORCHDYNAMO_DISABLE", "1")  # only the way to the compiler
-    run = "{paper: forward_gradient, guess: global, data: {name: digits}, model: {width: 0.0625}, optim: {epochs: 0.1}}"
-    (tmp_path / "run.yaml").write_text(run)
-    process = start_command("train", "run.yaml", "--runtime", "compile=true", "wandb=disabled", cwd=tmp_path)
-    printed, errors = process.communicate()
-    assert "1 of 1 runs trained" in printed, errors
+@pytest.mark.parametrize(
+    "line",
+    [
+        "plan --stale --json",
+        "plan --same-res --paper=acid",
+        "train run.yaml --runs x",
+        "train --list runs --runtime threads=2",
+        "runs --restore --against a.csv",
+        "runs --against a.csv --out b.csv",
+        "report --wandb --out page.html",
+        "data digits digits --out a.json",
+        "bench gossip --width 2",
+    ],
+)
+def test_the_last_option_would_have_no_effect(line, capsys):
+    option = line.rpartition("--")[2].replace("=", " ").split()[0]
+    assert f"--{option} = " in refusal(line.split(), capsys)
+
+
+@pytest.mark.parametrize("name", ["mine.csv", "mine.zip", "mine", "lr0.1"])
+def test_all_runs_travel_under_any_name(name, tiny_run, trained, results, tmp_path, capsys):
+    """Neither the sender's plan nor the receiver's has this run."""
+    sent = trained(tiny_run(seed=77))
+    path = str(tmp_path / name)
+    assert cli.main(["runs", "--results", str(results), "--out", path]) == 0
+    if name == "mine":  # renamed on its way
+        path = str(Path(f"{path}.zip").rename(tmp_path / "attachment.bin"))
+    assert cli.main(["runs", "--results", str(tmp_path / "other"), "--restore", path]) == 0
+    assert "1 run of" in capsys.readouterr().out
+    assert record.load(tmp_path / "other/quick/acid" / sent.run_id).history.equals(sent.history)

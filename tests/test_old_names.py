@@ -18,11 +18,7 @@ from unlocked.store import integrity
 
 LISTS = sorted((Path(__file__).parent / "stored").glob("*/names.txt"))
 EXCEPTIONS = {
-    "f06cba4": (
-        "unlocked.gossip.distributed.client:Client.",  # these depend on the instance: gossip/test_earlier_calls.py
-        "unlocked.gossip.distributed.server:Mean.",  # gone: it summed vectors that no longer pass through the service
-        "unlocked.artifact.progress:Brief.told",  # gone: the state of a filter
-    ),
+    "f06cba4": ("unlocked.gossip.distributed.client:Client.__init__",),  # by __new__: gossip/test_earlier_calls.py
     "9c7547b": ("unlocked.gossip.distributed.steps:Steps.__init__",),  # has the order of f06cba4 again
 }
 

@@ -21,7 +21,7 @@ default-resources:
   # qos: normal
   # slurm_extra: --exclusive
   mem_mb: 4000
-  runtime: 60
+  runtime: 1h
 
 # every cluster has squeue; sacct needs an accounting database and hangs without one
 slurm-status-command: squeue

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from unlocked import __version__
 from unlocked._utils import paths
+from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.errors import (
     DataError,
@@ -105,7 +106,6 @@ def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = Non
 def note_kept(sources: Sources, path: Path) -> bool:
     """Return whether `path`, a file of earlier results, exists. If so, print that it is used instead of run records."""
     if path.is_file():
-        from unlocked._utils.console import say
         from unlocked.report.sources import origin
 
         say(f"no recorded runs in {sources.results}; using {path} ({origin(path)}, {len(sources.runs.runs)} runs)")
@@ -162,6 +162,8 @@ def data(arguments: argparse.Namespace) -> None:
     """Load data sets, downloading them if necessary, and print their sizes and checksums."""
     from unlocked.vision import data
 
+    if arguments.out and len(arguments.names) > 1:
+        raise SettingError("--out", str(arguments.out), "holds one data set: call the command for each")
     for name in arguments.names:
         read = data.load(name, arguments.root)
         sizes = {"train": len(read.train), "test": len(read.test), "classes": read.classes, "pixels": read.size}
@@ -192,12 +194,15 @@ def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
     plan = read_plan(arguments).including(arguments.runs or ())
     job = plan.batches[choose("batch", arguments.batch, plan.batches)].runs if arguments.batch else ()
     names = [choose("run", name, plan.runs) for name in (*job, *(arguments.runs or ()))]
-    return [plan.runs[name] for name in names], {name: arguments.items or plan.items_of(name) for name in names}
+    return [plan.runs[name] for name in names], {name: plan.items_of(name) for name in names}
 
 
 def train(arguments: argparse.Namespace) -> None:
     """Train runs described in config files, or runs of the plan."""
     runs, items = select_runs(arguments)
+    if arguments.scale != OPTIONS["--scale"]["default"] and (others := {run.scale for run in runs} - {arguments.scale}):
+        raise SettingError("--scale", arguments.scale, f"is for runs of the plan; these files say {min(others)}")
+    items |= {run.id: arguments.items for run in runs if arguments.items}
     from unlocked import launcher
     from unlocked.training.runner import train
 
@@ -274,12 +279,12 @@ def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
         seeds = [*head.pilot_seeds, *head.seeds_of_claims]
         arguments.set = [*arguments.set, f"claim_seeds={seeds}"]
     sources = read_sources(arguments, ["claims_verdicts"])
-    print(power.as_markdown(power.table(sources.plan.claims, to_frames(sources.finished), head)))
+    table = power.table(sources.plan.claims, to_frames(sources.finished), head)
+    print(table.to_json(orient="records", indent=1) if arguments.json else power.as_markdown(table))
 
 
 def claims(arguments: argparse.Namespace) -> None:
     """Judge the papers' claims by the recorded and shipped runs; without records, show the stored verdicts."""
-    from unlocked._utils.console import say
     from unlocked.analysis import claims
     from unlocked.items._copies import note_copies
 
@@ -329,6 +334,8 @@ def report(arguments: argparse.Namespace) -> None:
         print(*reports.write(sources), sep="\n")
         for address in reports.upload(sources) if arguments.upload else ():
             print(address)
+        if arguments.upload:
+            sync._require_arrival(sources)
 
 
 def browse(arguments: argparse.Namespace) -> None:
@@ -343,6 +350,8 @@ def bench(arguments: argparse.Namespace) -> int:
     """Measure the speed of this code relative to a baseline: gossip, processes or forward_gradient."""
     from unlocked.workflow.benchmarks import command
 
+    if arguments.width != 1 and arguments.name != "forward_gradient":
+        raise SettingError("--width", arguments.width, "is for the benchmark forward_gradient: leave it out")
     return subprocess.call([*command(arguments.name, arguments.turns, arguments.width), *["--json"] * arguments.json])
 
 
@@ -414,6 +423,27 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
     },
 }
 COMMANDS: dict[Action, str] = {action: options for group in GROUPS.values() for action, options in group.items()}
+
+
+_EXCLUDED: dict[Action, dict[str, str]] = {  # by command and option: the options that have no effect beside it
+    plan: {"--stale": "--paper --json", "--same-results": "--paper --json"},
+    train: {"configs": "--runs --batch --list", "--list": "--batch --runtime"},
+    runs: {"--restore": "--against --out", "--against": "--out"},
+    report: {"--wandb": "--out"},
+}
+_UNUSED: dict[Action, str] = {train: "--figures", doctor: "--figures"}  # scripts pass all folders to every command
+
+
+def _check_options(parsed: argparse.Namespace) -> None:
+    """Refuse options that exclude each other, and name those that the command does not use."""
+    values = {name: getattr(parsed, name.lstrip("-").replace("-", "_")) for name in COMMANDS[parsed.action].split()}
+    given = {name: value for name, value in values.items() if value and value != OPTIONS[name].get("default")}
+    for option, others in _EXCLUDED.get(parsed.action, {}).items():
+        for other in others.split():
+            if option in given and other in given:
+                raise SettingError(other, str(given[other]), f"has no effect with {option}: give one of them")
+    if (option := _UNUSED.get(parsed.action, "")) in given:
+        say(f"{option} has no effect on {parsed.command}")
 
 
 def list_commands() -> str:
@@ -488,4 +518,4 @@ def main(arguments: Sequence[str] | None = None) -> int:
         allocator.collect_seldom()
         if parsed.action is train:
             allocator.keep_freed_memory()
-    return run_command(parsed.action, parsed)
+    return run_command(_check_options, parsed) or run_command(parsed.action, parsed)

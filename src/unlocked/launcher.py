@@ -24,7 +24,7 @@ def set_rank_variables() -> ProcessRank | None:
     first node of the job step, because Slurm starts rank 0 there, wherever srun was called.
     """
     env = os.environ
-    if int(env.get("SLURM_STEP_NUM_TASKS", 1)) > 1:
+    if int(env.get("SLURM_STEP_NUM_TASKS", 1)) > 1 and not _is_in_interactive_shell():
         job = int(env["SLURM_JOB_ID"])
         step = int(env.get("SLURM_STEP_ID", 0))
         env.setdefault("MASTER_ADDR", first_node(env["SLURM_STEP_NODELIST"]))
@@ -34,6 +34,20 @@ def set_rank_variables() -> ProcessRank | None:
         env.setdefault("WORLD_SIZE", env["SLURM_STEP_NUM_TASKS"])
     size = int(env.get("WORLD_SIZE", 1)) if "RANK" in env else 1
     return ProcessRank(int(env["RANK"]), size) if size > 1 else None
+
+
+def _is_in_interactive_shell() -> bool:
+    """Return whether this was started by hand in `srun --pty bash`.
+
+    The tasks of an srun in that shell inherit its variables, but not its terminal.
+    """
+    if "SLURM_PTY_PORT" not in os.environ:
+        return False
+    try:
+        os.close(os.open("/dev/tty", os.O_RDONLY))
+    except OSError:
+        return False
+    return True
 
 
 def first_node(nodes: str) -> str:

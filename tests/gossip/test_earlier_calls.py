@@ -73,3 +73,22 @@ def test_a_watch_refuses_new_parameters():
     model.bias.requires_grad_(True)
     with pytest.raises(SettingError, match="must be those that it had"):
         watch.check()
+
+
+def test_the_services_mean_of_arrays():
+    from unlocked.gossip.distributed.server import Mean
+
+    mean = Mean(wanted=None, length=1)
+    for rank, values in enumerate([[1.0, 0.0], [3.0, 8.0], [np.nan, 0.0]]):
+        mean.add(rank, array=np.array(values))
+    assert (mean.ranks, mean.mean.tolist(), mean.spread) == ([0, 1], [2.0, 4.0], 2.0)
+
+
+def test_a_guest_agrees_without_a_model():
+    from unlocked.gossip.distributed.start import Guest
+
+    guest = object.__new__(Guest)
+    guest._length = 3
+    guest.agree(_model=None, parameters=[torch.zeros(3)], _settings=None)
+    with pytest.raises(ValueError, match="which trains 3"):
+        guest.agree(None, [torch.zeros(2)], None)

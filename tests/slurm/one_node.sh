@@ -60,11 +60,11 @@ MpiDefault=none
 JobAcctGatherType=jobacct_gather/linux
 AccountingStorageType=accounting_storage/none
 GresTypes=gpu
-NodeName=$host NodeAddr=127.0.0.1 CPUs=$cores RealMemory=$(($(grep MemTotal /proc/meminfo | tr -dc 0-9) / 1200)) Gres=gpu:1
+NodeName=$host NodeAddr=127.0.0.1 CPUs=$cores RealMemory=$(($(grep MemTotal /proc/meminfo | tr -dc 0-9) / 1200)) Gres=gpu:a100:1 Features=a100
 PartitionName=main Nodes=$host Default=YES MaxTime=INFINITE State=UP DefMemPerCPU=1000
 END
     # a GPU on paper: jobs that ask for one are given it, and find that it computes nothing
-    printf '%s\nName=gpu File=/dev/null\n' "$MARK" > $CONF/gres.conf
+    printf '%s\nName=gpu Type=a100 File=/dev/null\n' "$MARK" > $CONF/gres.conf
 }
 
 start_munge() {

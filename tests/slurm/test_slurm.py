@@ -6,7 +6,9 @@ The tests are skipped if Slurm is not installed or cannot be started; `tests/slu
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
@@ -18,14 +20,16 @@ from comparison import assert_same_items, assert_same_records
 from unlocked.store import record
 from unlocked.workflow.rules import Setup, resources_of
 
-pytestmark = [pytest.mark.slurm, pytest.mark.slow]
+pytestmark = [pytest.mark.slurm, pytest.mark.long]
 
+TYPED = ("--set-resources", "train:gpu_model=a100", "train:gpu=1")
 SCRIPT = Path(__file__).with_name("one_node.sh")
-ITEMS = ("acid_figure_1", "forward_gradient_learning_curves")
+ITEMS = ("acid_figure_1", "forward_gradient_figure_4")
 LITTLE = (
     "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=2 acid.training.evaluation.points=2 "
     "forward_gradient.training.optim.epochs=0.5 forward_gradient.training.evaluation.points=1"
 )
+LIMITED = re.search(r"`(--set-resources train:runtime.*?)`", (flow.ROOT / "docs/cluster.md").read_text())[1].split()
 SHORT_WAITS = ("--slurm-init-seconds-before-status-checks", "2", "--latency-wait", "10")
 
 
@@ -50,7 +54,8 @@ def slurm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 def snakemake(folder: Path, profile: str, *words: str, settings: tuple[str, ...] = ()) -> subprocess.CompletedProcess:
     """Run the workflow in `folder` with one of the repository's profiles."""
     words = (*words, *(SHORT_WAITS if profile == "slurm" else ()))
-    line = flow.snakemake(*words, settings=("wandb=disabled", f"set={LITTLE}", *settings), profile=profile)
+    by_key = {text.partition("=")[0]: text for text in ("wandb=disabled", f"set={LITTLE}", *settings)}
+    line = flow.snakemake(*words, settings=(*by_key.values(),), profile=profile)
     return subprocess.run(line, cwd=folder, env=flow.environment(), capture_output=True, text=True, timeout=800)
 
 
@@ -58,7 +63,7 @@ def snakemake(folder: Path, profile: str, *words: str, settings: tuple[str, ...]
 def through_slurm(slurm: None, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:  # noqa: ARG001 - started for it
     """Build `ITEMS` through Slurm; return the folder with the results and Snakemake's messages."""
     folder = tmp_path_factory.mktemp("through_slurm")
-    done = snakemake(folder, "slurm", *ITEMS)
+    done = snakemake(folder, "slurm", *ITEMS, *LIMITED, settings=("log=full",))
     assert done.returncode == 0, done.stderr
     return folder, done.stderr
 
@@ -86,7 +91,7 @@ def test_training_is_submitted_and_items_are_not(through_slurm: tuple[Path, str]
     sizes = {resources_of(plan.runs[name]).mem_mb for name in runs}
     for number in numbers:
         found = described(number)
-        assert found["NumCPUs"] == "1"
+        assert (found["NumCPUs"], found["TimeLimit"]) == ("1", "10:00:00")
         assert found["MinMemoryNode"] in {text for size in sizes for text in (f"{size}M", f"{size / 1024:g}G")}
 
 
@@ -116,10 +121,62 @@ def test_a_gpu_is_asked_for_and_its_absence_is_one_line(tmp_path: Path) -> None:
 
     The test cluster declares a GPU that does not exist. The job fails with one line about it, which Snakemake repeats.
     """
-    done = snakemake(tmp_path, "slurm", "acid_figure_1", "--retries", "0", settings=("device=cuda",))
+    done = snakemake(tmp_path, "slurm", "acid_figure_1", "--retries", "0", *TYPED, settings=("device=cuda",))
     assert done.returncode != 0
-    numbers = re.findall(r"SLURM jobid (\d+) \(log: \S*/rule_train/", done.stderr)
+    numbers = re.findall(r"SLURM jobid (\d+) \(log: \S*/\w+_train/", done.stderr)
     assert numbers
-    assert all("gpu" in described(number)["TresPerJob"] for number in numbers)
+    assert all("gpu:a100" in described(number)["TresPerJob"] for number in numbers)
     lines = {line for line in done.stderr.splitlines() if line.startswith("unlocked: runtime.device = 'cuda'")}
     assert len(lines) == 1, done.stderr
+
+
+@pytest.mark.usefixtures("slurm")
+def test_an_adapted_profile_trains_a_plugin(tmp_path):
+    profile = (flow.ROOT / "profiles/slurm/config.yaml").read_text().replace("partition: gpu", "partition: main")
+    (tmp_path / "mine").mkdir()
+    (tmp_path / "mine/config.yaml").write_text(
+        re.sub(r"# (slurm_partition|constraint|qos|slurm_extra)", r"\1", profile)
+    )
+    shutil.copy(flow.ROOT / "examples/my_rule.py", tmp_path)
+    compare = "compare=acid_table_4 method=acid graph=ring workers=4 with method=heavy_ball"
+    done = snakemake(tmp_path, tmp_path / "mine", *SHORT_WAITS, settings=("plugins=my_rule.py", compare, "threads=2"))
+    assert done.returncode == 0, done.stderr
+    job = described(re.findall(r"SLURM jobid (\d+)", done.stderr)[-1])
+    assert (job["Features"], job["OverSubscribe"], job["CPUs/Task"]) == ("a100", "NO", "2")
+    assert "‡ heavy ball" in done.stdout
+
+
+@pytest.mark.usefixtures("slurm")
+@pytest.mark.parametrize("minutes", [30, 0.001])
+def test_a_refusal_is_shown_for_shared_and_single_jobs(tmp_path, minutes):
+    (tmp_path / "results/data").mkdir(parents=True)
+    (tmp_path / "results/data/digits.json").write_text("{}")
+    wrong = ("--retries", "0", "--set-resources", "train:constraint=h100")
+    done = snakemake(tmp_path, "slurm", "acid_figure_1", *wrong, settings=(f"set={LITTLE} job_minutes={minutes}",))
+    assert done.stderr.count("Invalid feature specification") == 1, done.stderr
+    assert "failed: see" not in done.stderr
+
+
+@pytest.mark.usefixtures("slurm")
+def test_an_interactive_shell_is_no_launch_but_an_srun_in_it_is(tmp_path):
+    (tmp_path / "rank.py").write_text("from unlocked import launcher; print('is', launcher.set_rank_variables())")
+    ask = f"{sys.executable} rank.py"
+    (tmp_path / "typed").write_text(f"[ $SLURM_PROCID != 0 ] || ({ask}; srun --overlap -n 2 {ask}) > said")
+    line = ["script", "-qec", "srun -n 4 --pty bash typed", "/dev/null"]
+    subprocess.run(line, cwd=tmp_path, env=flow.environment(), check=True, timeout=200)
+    ranks = [f"is ProcessRank(rank={rank}, size=2)" for rank in (0, 1)]
+    assert sorted((tmp_path / "said").read_text().splitlines()) == ["is None", *ranks]
+
+
+@pytest.mark.usefixtures("slurm")
+def test_a_run_that_srun_starts_by_hand_is_cancelled_and_continued(tmp_path, tiny_run, config_file):
+    run = tiny_run({"engine": "processes", "graph": "path", "workers": 2, "optim.epochs": 30, "evaluation.points": 9})
+    line = ["srun", "-J", "by-hand", "--ntasks=2", sys.executable, "-m", "unlocked", "train", config_file(run)]
+    options = {"cwd": tmp_path, "env": flow.environment(UNLOCKED_KEY="0123456789abcdef" * 2), "text": True}
+    with subprocess.Popen(line, stdout=subprocess.PIPE, **options) as first:
+        next(text for text in first.stdout if " train_loss" in text)
+        subprocess.run(["scancel", "--name", "by-hand"], check=True)
+        first.communicate()
+    subprocess.run(line, check=True, timeout=300, **options)
+    summary = record.load(tmp_path / "results/quick/acid" / run.id).summary
+    assert (summary["status"], summary["provenance"]["resumed"]) == ("completed", 1)

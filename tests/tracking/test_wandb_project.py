@@ -6,12 +6,14 @@ import math
 import re
 import shutil
 from collections import Counter
+from contextlib import nullcontext
 
 import pytest
 from wandb_workspaces.reports.v2.internal import Spec
 from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 
 from fakes import SMALL, fake_record, fake_sources, wandb_here
+from unlocked.errors import DataError
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
@@ -129,6 +131,8 @@ def test_a_run_that_is_marked_as_sent_but_did_not_arrive(three, monkeypatch, tmp
         server.stream = lose
         sync.create_missing_runs(three)
         sync.upload(three, {"entity": "team", "project": "unlocked"})
+        with pytest.raises(DataError, match="the upload lacks 1 run") if waiting else nullcontext():
+            sync._require_arrival(three)
     assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [rows]
     assert len(sync.list_pending(three.mirrored.values())) == waiting
     assert capsys.readouterr().err.count("W&B has not confirmed 1 of") == losses
@@ -141,6 +145,19 @@ def test_a_second_project_gets_all_runs(three, monkeypatch, tmp_path):
             next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
         reports.upload(three)
     assert [run["exit"] for run in server.runs.values()] == [0] * 3
+
+
+def test_a_project_gets_what_went_elsewhere_but_not_what_it_deleted(three, monkeypatch, tmp_path):
+    with wandb_here(monkeypatch, tmp_path):
+        online, elsewhere, deleted = sync.create_missing_runs(three).values()
+        for folder, project in ((online, "first"), (elsewhere, "first"), (deleted, "second")):
+            next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
+            logger._note_project(folder, "team", project)
+        wanted = {sync._id_of(online), sync._id_of(elsewhere)}
+        online.rename(online.with_name(online.name.removeprefix("offline-")))
+        monkeypatch.setattr(sync, "list_arrived", lambda *_: {"a-colleagues-run"})
+        sync.forget_other_projects(three, {"entity": "team", "project": "second"})
+    assert {*map(sync._id_of, sync.list_pending(three.mirrored.values()))} == wanted
 
 
 def test_retrained_runs_count_in_no_result(three):

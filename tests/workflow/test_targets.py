@@ -156,3 +156,15 @@ def test_an_old_environment_makes_its_successor(tmp_path: Path) -> None:
 
 def test_a_list_that_is_given_twice_is_refused():
     assert targets.explain_unknown(["--config", "set=a=1", "set=b=2"], ROOT).endswith('set="a=1 b=2"')
+
+
+@pytest.mark.parametrize("line", ["-c1", "-nc1", "-j=1", "--cor 1", "--cores=1", "-eslurm", "--prof profiles/slurm"])
+def test_no_spelling_of_cores_is_overridden(line):
+    assert "all" not in targets.snakemake_arguments(line.split())
+
+
+@pytest.mark.parametrize("first", ["--config=scale=gpu", "-Cscale=gpu", "-nC scale=gpu"])
+def test_no_spelling_of_settings_is_lost(first):
+    words = [*first.split(), "--config", "threads=2"]
+    assert targets.snakemake_arguments(words)[-3:] == ["--config", "scale=gpu", "threads=2"]
+    assert "only the last --config" in targets._explain_repeated_config(words)

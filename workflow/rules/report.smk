@@ -81,6 +81,7 @@ rule wandb_report:
     params:
         options=flow.as_parameter(setup.options("--figures", setup.figures)),
         upload="--upload" if setup.wandb_upload else "",
+        asked_at=flow.STARTED if setup.wandb_upload else 0,  # only the server knows whether an upload is still to do
     shell:
         "python -m unlocked report --wandb {params.upload} {params.options} 2>&1 | tee {log:q}"
 

@@ -14,10 +14,11 @@ import sys
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import CodeType, ModuleType
 
-from unlocked._compat.aliases import MEMBERS, MODULES, NAMES
+from unlocked._compat.aliases import KEYWORDS, MEMBERS, MODULES, NAMES
 
 PREFIX = "unlocked."
 _DISSOLVED = "artifact"  # a package of which only the aliases of its modules are left
+_WITH_OLD_NAMES = {*NAMES, *MEMBERS, *KEYWORDS}
 _REPLACED: dict[tuple[str, str], list[object]] = {}  # by module and old name: what assignments to it have replaced
 
 
@@ -57,12 +58,28 @@ class _ModuleWithOldNames(ModuleType):
             ModuleType.__delattr__(self, name)
 
 
+def _accept_keywords(owner: object, name: str, keywords: dict[str, str]) -> None:
+    """Let a function of a module or class also take the old names of its arguments."""
+    import functools
+
+    function = getattr(owner, name)
+
+    @functools.wraps(function)
+    def call(*arguments: object, **options: object) -> object:
+        return function(*arguments, **{keywords.get(key, key): value for key, value in options.items()})
+
+    setattr(owner, name, call)
+
+
 class _OldNamesLoader(SourceFileLoader):
     """Loads one of today's modules, and adds the old names of its definitions."""
 
     def exec_module(self, module: ModuleType) -> None:
         super().exec_module(module)
         path = self.name.removeprefix(PREFIX)
+        for name, keywords in KEYWORDS.get(path, {}).items():
+            owner, _, name = name.rpartition(".")
+            _accept_keywords(getattr(module, owner) if owner else module, name, keywords)
         for owner, members in MEMBERS.get(path, {}).items():
             cls = getattr(module, owner)
             for old, new in members.items():
@@ -97,7 +114,7 @@ class _Finder:
             today = find_spec(PREFIX + MODULES[name])
             assert today is not None
             return ModuleSpec(fullname, _OldPathLoader(today.name, str(today.origin)), origin=today.origin)
-        spec = PathFinder.find_spec(fullname, path, target) if name in NAMES or name in MEMBERS else None
+        spec = PathFinder.find_spec(fullname, path, target) if name in _WITH_OLD_NAMES else None
         if spec is None or not isinstance(spec.loader, SourceFileLoader):
             return None
         spec.loader = _OldNamesLoader(fullname, spec.loader.path)

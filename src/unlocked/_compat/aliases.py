@@ -180,6 +180,7 @@ NAMES: dict[str, dict[str, str]] = {
         "Worker": "ModelVectors",
     },
     "gossip.distributed.server": {
+        "Mean": "_compat.removed.Mean",
         "CACHED": "_compat.removed.CACHED",
     },
     "gossip.distributed.wire": {
@@ -497,4 +498,9 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "gossip.distributed.parameters": {"ModelVectors": {"led_by": "set_outer_optimizer"}},
     "papers.run": {"Run": {"of_data_there": "with_local_data"}},
     "training.checkpoint": {"Checkpoint": {"fits": "is_compatible", "look": "save_if_due"}},
+}
+
+# By today's module, and function or method: other names that its arguments had.
+KEYWORDS: dict[str, dict[str, dict[str, str]]] = {
+    "gossip.distributed.start": {"Guest.agree": {"_model": "model"}},
 }

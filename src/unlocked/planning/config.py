@@ -429,6 +429,8 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
     for name in asked:
         choose("runtime", name, sorted(runtime_names(*PAPERS)))
     own = {key: value for key, value in asked.items() if key in dotted(type(run.runtime))}
+    if unused := sorted(asked.keys() - own.keys()):
+        say(f"{path}: ignored, because they have no effect on this run: {', '.join(unused)}")
     return replace(run, runtime=build(type(run.runtime), plain(run.runtime) | nest(own)))
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import math
+import zipfile
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator
 from pathlib import Path
@@ -27,7 +28,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 from unlocked.store import archive, integrity
 from unlocked.store.migrations import _build_recorded_run
-from unlocked.store.record import Record
+from unlocked.store.record import Record, load_readable, to_frames
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
 MEASURED_TIME = ("seconds", "bytes")  # prefixes of metrics that measure the machine
@@ -49,12 +50,23 @@ def group(run: Run) -> str:
 
 def table(sources: Sources) -> pd.DataFrame:
     """Return one row per finished run, in the order of the plan."""
-    plan = sources.plan
-    frames = sources.frames
+    return _tabulate(sources.records, sources.plan)
+
+
+def _name_files(path: Path) -> tuple[Path, Path]:
+    """Return the table and the zip file that belong together, given the name of either."""
+    if path.suffix.lower() == ".zip" or zipfile.is_zipfile(path):
+        return path.with_suffix(".csv"), path
+    is_table = path.suffix.lower() in (".csv", ".tsv", ".txt")
+    return path, path.with_suffix(".zip") if is_table else Path(f"{path}.zip")
+
+
+def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
+    frames = to_frames(records)
     frames = frames.assign(
         history=pd.Series({name: digest(rows) for name, rows in frames.history.groupby("run")}, dtype=object),
-        config=[plan.runs[name].hash[:16] for name in frames.runs.index],
-        group=[group(plan.runs[name]) for name in frames.runs.index],
+        config=[one.run.hash[:16] for one in records],
+        group=[group(one.run) for one in records],
         format=migrations.FORMAT,
         items=[" ".join(plan.items_of(name)) for name in frames.runs.index],
         **{name: frames.column("hardware").str.get(name) for name in ("processor", "generation")},
@@ -68,16 +80,20 @@ def write(sources: Sources, path: Path) -> Path:
     """Write the table of runs, and a zip file with their records beside it.
 
     If `path` is the usual place of the scale's table, rows and records of the existing files are kept for planned runs
-    that are not recorded here. This merges results that were computed on several disks.
+    that are not recorded here. This merges results that were computed on several disks. Elsewhere, all records of
+    the scale are written, also those that the plan lacks.
     """
+    path, packed_path = _name_files(path)
     usual = path == sources.figures / sources.plan.scale.name / "runs.csv"
-    own = table(sources)
+    folders = {*(sources.results / sources.plan.scale.name).glob("*/*")} - {one.folder for one in sources.records}
+    others = (one for one in load_readable([] if usual else sorted(folders)) if one.run.id == one.run_id)
+    records = {one.run_id: one for one in (*sources.records, *others)}
+    own = _tabulate([*records.values()], sources.plan)
     there = sources.table_of_runs if usual else path
     if own.empty and there.is_file():
         raise DataError(f"{there}: stays as it is, because no run of this scale is recorded in {sources.results}")
     whole = dataclasses.replace(sources, plan=Plan(sources.plan.scale.name)) if sources.plan.overrides else sources
-    places = {name: place for place, name in enumerate({**whole.plan.runs, **sources.plan.runs})}
-    records = {one.run_id: one for one in sources.records}
+    places = {name: place for place, name in enumerate({**whole.plan.runs, **sources.plan.runs, **records})}
     if usual and there.is_file():
         earlier = read_runs(there).reset_index()
         earlier = earlier[earlier["run"].isin(places) & ~earlier["run"].isin(own["run"])]
@@ -86,7 +102,7 @@ def write(sources: Sources, path: Path) -> Path:
         own = pd.concat([own, earlier]) if len(earlier) else own
         packed = _read_packed(sources.shipped_runs, sources.results, places)
         records = {one.run_id: one for one in (*packed, *whole.records)} | records
-    archive.pack(sorted(records.values(), key=lambda one: places[one.run_id]), path.with_suffix(".zip"))
+    archive.pack(sorted(records.values(), key=lambda one: places[one.run_id]), packed_path)
     own = own.sort_values("run", key=lambda names: names.map(places))
     return atomically(path, lambda whole: own.to_csv(whole, index=False, lineterminator="\n"))
 
@@ -103,7 +119,8 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
 
     Returns a message with their number.
     """
-    path = sources.shipped_runs if path == SHIPPED else path.with_suffix(".zip")
+    names = [sources.shipped_runs] if path == SHIPPED else [_name_files(path)[1], path.with_suffix(".zip")]
+    path = next(filter(Path.is_file, names), names[0])
     plan = sources.plan
     if not path.is_file():
         raise DataError(f"{path}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
@@ -127,7 +144,7 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
     `records` are those of the runs. A record of release 0.1.0 is also found in a table of that release, where its run
     has another id.
     """
-    known = read_runs(path).rename(index={one.folder.name: one.run_id for one in records})
+    known = read_runs(_name_files(path)[0]).rename(index={one.folder.name: one.run_id for one in records})
     now = runs[runs["run"].isin(known.index)].set_index("run")
     if now.empty:
         raise DataError(f"{path}: none of the runs here is in it; to train one: unlocked train --runs ID --results DIR")

@@ -7,6 +7,7 @@ Snakemake imports this module at every start, so it imports pandas only when a h
 from __future__ import annotations
 
 import functools
+import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -68,7 +69,12 @@ class _PluginRun(UnsupportedRun):
     """A recorded run whose plugin is not loaded."""
 
     def settings(self) -> dict[str, Any]:
-        return self.stored
+        return self.stored | {"seed": self.seed}
+
+    @functools.cached_property
+    def hash(self) -> str:
+        """For a copy with another seed, by which the seeds of an experiment are grouped."""
+        return hashlib.sha256(json.dumps(self.identity() | {"seed": self.seed}, sort_keys=True).encode()).hexdigest()
 
 
 def resolve_record_folder(folder: Path) -> Path:

@@ -153,21 +153,44 @@ def unmark(sent: Iterable[Path]) -> None:
 
 
 def forget_other_projects(sources: Sources, to: dict[str, str]) -> None:
-    """Make all offline runs wait again if the project has none: W&B marks that a run was sent, but not where to."""
-    if all(name.startswith(SUMMARY) for name in list_arrived(sources, to)):
-        unmark(folder for one in sources.mirrored.values() for folder in list_run_folders(one))
+    """Make the runs wait again that went to other projects, also during their training.
+
+    One that this project has received and no longer has was deleted there, and stays so unless all were.
+    """
+    there = list_arrived(sources, to)
+    is_empty = all(name.startswith(SUMMARY) for name in there)
+    for one in sources.mirrored.values():
+        folders = list_run_folders(one)
+        if not folders or any(_id_of(folder) in there for folder in folders):
+            continue
+        offline = [folder for folder in folders if folder.name.startswith("offline-")]
+        projects = [name for folder in folders for name in logger._list_projects(folder)]
+        was_here = f"{to['entity']}/{to['project']}" in projects if projects else bool(offline)  # earlier versions
+        if is_empty or not was_here:
+            unmark(offline or [replay(one, sources)])
+
+
+def _require_arrival(sources: Sources) -> None:
+    """Raise `DataError` if an upload has left runs behind. Without a key, no upload was meant."""
+    if logger.is_reachable():
+        if left := list_pending(sources.mirrored.values()):
+            raise DataError(f"the upload lacks {plural(len(left), 'run')}: run the command again, which sends the rest")
+    elif logger._has_key():
+        raise DataError("nothing was uploaded: run the command again when W&B can be reached and accepts the key")
 
 
 def upload(sources: Sources, to: dict[str, str]) -> None:
     """Upload all offline runs, and once more those that did not arrive.
 
     The server is asked because `wandb sync` can mark a run as sent without having sent its values. Runs that are
-    still missing wait for the next upload; this is no error, because the server may only be late.
+    still missing wait for the next upload.
     """
     for next_step in ("they are sent again", "if they stay empty there, run the command again"):
         sent = send(sources, to)
         there = list_arrived(sources, to) if sent else set()
         lost = [folder for folder in sent if _id_of(folder) not in there]
+        for folder in {*sent} - {*lost}:
+            logger._note_project(folder, to["entity"], to["project"])
         if not lost:
             return
         unmark(lost)

@@ -120,7 +120,8 @@ class Progress:
                 self.failed[job] = job.wildcards.run if job.rule.name in self.call.rules else job.rule.name
                 if len(self.failed) <= FAILURES:
                     STATUS.clear()
-                    say(f"{self.failed[job]} failed" + "".join(f": see {path}" for path in job.log))
+                    logs = [path for path in map(Path, job.log) if path.is_file() and path.stat().st_size]
+                    say(f"{self.failed[job]} failed" + "".join(f": see {path}" for path in logs))
         running = dict(self.running())
         for name in running.keys() - self._warned:
             if self.estimates[name] > MEMORY and (warning := self._find_warning(name)):  # short ones are counted later

@@ -191,7 +191,9 @@ def refuse_unknown_targets(arguments: Sequence[str], snakefile: str) -> None:
     one has other targets.
     """
     program, *words = arguments
-    if "snakemake" in program and _is_ours(snakefile) and (line := targets.explain_unknown(words, config.ROOT)):
+    if "snakemake" not in program or not _is_ours(snakefile):
+        return
+    if line := targets.explain_unknown(words, config.ROOT) or targets._explain_repeated_config(words):
         sys.exit(f"unlocked: {line}")
 
 
@@ -265,6 +267,7 @@ def calm_scheduler(workflow: Any) -> None:
     snakemake_patches.allow_one_timer(workflow.scheduler)
     snakemake_patches.allow_signals(workflow.scheduler)
     snakemake_patches._sample_by_priority(workflow.scheduler)
+    snakemake_patches._show_cluster_errors(workflow.scheduler)
 
 
 def enter_environment(snakemake_python: str) -> None:

@@ -3,13 +3,20 @@
 While a limit on the rate of jobs is set, as it is by default, the scheduler starts a timer after every pass, and each
 timer causes another pass. So every finished job adds a chain of passes that never ends. One timer at a time is enough
 to notice that the limit allows jobs again, and the limit itself stays as it is.
+
+On a cluster, Snakemake also loses the reason why a group of jobs failed, and multiplies a time limit by its size.
 """
 
 from __future__ import annotations
 
+import functools
 import heapq
+import re
 import threading
 from typing import Any
+
+from unlocked._utils.console import say
+from unlocked.workflow.terminal import STATUS
 
 START_TIMER = "_schedule_reevalutation"  # the scheduler's method, in Snakemake's spelling
 
@@ -52,3 +59,39 @@ def _sample_by_priority(scheduler: Any) -> None:
             return heapq.nlargest(self.subsample, kind.open_jobs.fget(self), key=lambda job: job.priority)
 
         scheduler.__class__ = type(kind.__name__, (kind,), {"open_jobs": property(list_first)})
+
+
+def _show_cluster_errors(scheduler: Any) -> None:
+    """Print why the cluster has refused or ended a job, each reason once."""
+    executor = getattr(scheduler, "_executor", None)
+    if (report := getattr(executor, "print_job_error", None)) is None:
+        return
+    shown = set()
+
+    def show(job: Any, msg: str | None = None, **more: Any) -> None:
+        reason = " ".join((msg or "").partition("sbatch call:")[0].split())
+        if reason and (kind := re.sub(r"\d+", "", reason)) not in shown:
+            shown.add(kind)
+            STATUS.clear()
+            say(reason + "".join(f" See {log}" for log in more.get("aux_logs") or ()))
+        report(job, msg, **more)
+
+    vars(executor)["print_job_error"] = show
+
+
+@functools.cache
+def _limit_group_time() -> None:
+    """Let short runs that share a job ask for the time that `--set-resources` names, not for a multiple of it."""
+    from snakemake.jobs import GroupJob
+
+    summed = GroupJob.resources.fget
+
+    def limited(group: Any) -> Any:
+        resources = summed(group)
+        given = group.dag.workflow.resource_settings.overwrite_resources
+        if str(group.groupid).startswith("short_runs") and any("runtime" in given.get(j.rule.name, ()) for j in group):
+            group._resources["runtime"] = max(job.resources["runtime"] for job in group)
+            return summed(group)
+        return resources
+
+    GroupJob.resources = property(limited)

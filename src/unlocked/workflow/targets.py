@@ -45,6 +45,27 @@ def describe_targets(root: Path) -> str:
     return f"What can be built: all, {', '.join(name for name in list_targets(root) if name != 'all')}."
 
 
+def _respell(words: Iterable[str]) -> list[str]:
+    """Write the options that are read here in full and apart from their values, e.g. `-nc4` as `-n -c 4`."""
+    known = ("--cores", "--config", "--jobs", "--executor", "--profile", "--workflow-profile")
+    spelt = []
+    for word in words:
+        option, _, value = word.partition("=")
+        if short := re.fullmatch(r"-([nfFpk]*)([Ccje])=?(.*)", word, re.DOTALL):
+            spelt += [*(f"-{letter}" for letter in short[1] + short[2]), *filter(None, [short[3]])]
+        elif len(option) > 4 and (whole := [name for name in known if name.startswith(option)]):
+            spelt += [whole[0], *filter(None, [value])]
+        else:
+            spelt.append(word)
+    return spelt
+
+
+def _explain_repeated_config(words: Sequence[str]) -> str | None:
+    """Return a line if Snakemake itself was given `--config` twice, of which it keeps the last."""
+    is_repeated = sum(word in CONFIG for word in _respell(words)) > 1
+    return "Snakemake would keep only the last --config: give it once, with all settings" if is_repeated else None
+
+
 def find_targets(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]:
     """Yield the targets in a command line.
 
@@ -63,9 +84,10 @@ def find_targets(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]
 
 def explain_unknown(words: Sequence[str], root: Path) -> str | None:
     """Return one line about the first unknown target, with the closest names, or about a repeated list; else None."""
-    for key in ("set=", "cells="):
+    words = _respell(words)
+    for key, separator in (("set=", " "), ("cells=", " "), ("plugins=", ","), ("compare=", "; ")):
         if len(values := [word.removeprefix(key) for word in words if word.startswith(key)]) > 1:
-            return f'Snakemake would keep only the last {key}: give it once, as {key}"{" ".join(values)}"'
+            return f'Snakemake would keep only the last {key}: give it once, as {key}"{separator.join(values)}"'
     names = list_targets(root)
     groups = [path.parent.name for path in (root / "configs").glob("*/items.yaml")]
     for word in find_targets(words, groups):
@@ -80,7 +102,7 @@ def runs_on_cluster(words: Sequence[str]) -> bool:
 
     Then `--cores` must not be added: it would limit every job to the number of cores of this machine.
     """
-    line = " ".join(words)
+    line = " ".join(_respell(words))
     profiles = [folder / name for name in PROFILE.findall(line) for folder in (Path(), paths.ROOT)]
     texts = [path.read_text(encoding="utf-8") for profile in profiles for path in profile.glob("config*.yaml")]
     return any(map(EXECUTOR.search, (line, *texts)))
@@ -92,6 +114,7 @@ def snakemake_arguments(words: Sequence[str]) -> list[str]:
     All cores are used unless the user gives a number. Settings are moved to the end, because Snakemake would treat a
     target after `--config` as a setting.
     """
+    words = _respell(words)
     rest = []
     settings = []
     behind = False
@@ -101,7 +124,7 @@ def snakemake_arguments(words: Sequence[str]) -> list[str]:
             settings.append(word)
         elif word not in CONFIG:
             rest.append(word)
-    cores = [] if any(word.split("=")[0] in CORES for word in words) or runs_on_cluster(words) else ["--cores", "all"]
+    cores = [] if any(word in CORES for word in words) or runs_on_cluster(words) else ["--cores", "all"]
     return [*rest, *cores, *(["--config", *settings] if settings else [])]
 
 

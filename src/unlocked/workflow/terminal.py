@@ -67,6 +67,8 @@ STATUS = StatusLine()
 class Brief(logging.Filter):
     """Hides Snakemake's messages about single jobs while `workflow` executes. Dry runs and reports keep theirs."""
 
+    told = True  # for subclasses of earlier releases; it has no effect here
+
     def __init__(self, workflow: Any = None) -> None:
         super().__init__()
         self.workflow = workflow

@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
-from unlocked.errors import named
+from unlocked.errors import SettingError, named
 from unlocked.gossip.distributed import buffers
 from unlocked.gossip.distributed.averaging import DIAL_SECONDS, LATEST, LOG, Averaging
 from unlocked.gossip.distributed.means import Plan, Shown, Verdict
@@ -153,6 +153,14 @@ class Client:
             warn_apart(self._averaging.rank, apart)
         self._missing = missing
         self._apart = self._apart | apart
+
+    def notice_missing(self, missing: set[int], seconds: float) -> None:
+        """Warn of workers that are newly missing from a mean."""
+        self.notice(Verdict(), missing, seconds)
+
+    def ask(self, word: str, array: np.ndarray, length: int, seconds: float) -> None:
+        """Request the mean of an array. Only a client with the three arguments of earlier releases can."""
+        raise SettingError("ask", word, "needs Client(channel, averaging, vector); else call mean(word, seconds)")
 
     def report(self, gradients: int, seconds: float) -> None:
         """Report the number of gradients so far and the seconds that they took.
@@ -345,10 +353,6 @@ class _ArrayClient(Client):
             if request is self._latest:
                 self.mean = NOBODY if result is None else (verdict.ranks, verdict.distance, result.x)
                 self._averaging.changed.notify_all()
-
-    def notice_missing(self, missing: set[int], seconds: float) -> None:
-        """Warn of workers that are newly missing from a mean."""
-        self.notice(Verdict(), missing, seconds)
 
 
 def leave_to_parent() -> None:

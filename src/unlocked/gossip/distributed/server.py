@@ -38,8 +38,8 @@ from queue import SimpleQueue
 from typing import IO, Any, cast
 
 from unlocked.errors import named
+from unlocked.gossip.distributed import means
 from unlocked.gossip.distributed.hub import Hub
-from unlocked.gossip.distributed.means import Mean
 from unlocked.gossip.distributed.wire import GONE, admit, handshake, limit_silence, start_thread
 
 WORDS = ("timed", "share", "ask", "ping", "withdraw", "leave", "place", "about", "join")
@@ -59,7 +59,7 @@ class Service(Hub):
         self._key = key
         self._times = dict[int, tuple[int, float]]()
         self._shares: dict[int, float] = {}
-        self._means: list[Mean] = []  # unfinished ones
+        self._means: list[means.Mean] = []  # unfinished ones
         self._posts: dict[int, SimpleQueue[tuple[Any, ...]]] = {}
         self._places: dict[int, tuple[str, int]] = {}
         self._said: dict[str, Any] = {}
@@ -147,12 +147,12 @@ class Service(Hub):
     def _share(self, rank: int, request: int, seconds: float, timeout: float) -> None:
         gathering = [mean for mean in self._means if mean.sharing and mean.attempt < 0]
         if not gathering:  # the last one has begun: late workers form a mean of their own
-            self._means.append(Mean(self.say, sharing=True))
+            self._means.append(means.Mean(self.say, sharing=True))
         (gathering or self._means)[-1].add(rank, request, seconds, timeout, time.monotonic())
         self.changed.notify_all()
 
     def _ask(self, rank: int, request: int, seconds: float, timeout: float) -> None:
-        self._means.append(Mean(self.say, sharing=False))
+        self._means.append(means.Mean(self.say, sharing=False))
         self._means[-1].add(rank, request, seconds, timeout, time.monotonic())
         self.changed.notify_all()
 

@@ -253,11 +253,11 @@ class Guest:
         self._channel = channel_to(host, port, self._key, self.rank, invited=True)
         return welcome_on(self._channel)
 
-    def agree(self, model: nn.Module, parameters: list[Tensor], _settings: Any) -> None:
+    def agree(self, model: nn.Module | None, parameters: list[Tensor], _settings: Any) -> None:
         """Check that the model has as many trained parameters as the others'. It gets their values later."""
         if (own := length(parameters)) != self._length:
             raise SettingError("model", f"{own} to train", f"must be the other workers', which trains {self._length}")
-        if layout_of(parameters, model) != self._layout:
+        if model is not None and layout_of(parameters, model) != self._layout:
             raise SettingError("model", "its parameters", "must have the other workers' shapes, types and strides")
 
     def service(self, _here: str) -> tuple[Channel, bytes]:

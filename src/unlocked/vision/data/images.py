@@ -7,9 +7,11 @@ images are decoded once and cached (see `kept`); large ones are decoded batch by
 from __future__ import annotations
 
 import io
+import itertools
 import os
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
 from pathlib import Path
@@ -24,6 +26,7 @@ from unlocked.vision.data.layouts import Encoded, by_class, folders_in
 from unlocked.vision.data.registry import DATASETS, Description, Part, Read
 
 CLASSES = 50  # a folder with at least this many subfolders holds classes, so it is not searched for archives
+_SAMPLED = 8  # images of each part that show whether photographs were scaled
 DEPTH = 5  # levels searched below a data set's folder; the hub's cache has snapshots/<revision>/data/
 
 
@@ -60,10 +63,17 @@ class Found:
             forms = self.train.lossy(content) | self.test.lossy(tested)
             text = f"{' and '.join(sorted(forms))} copies" if about.lossless and forms else ""
             text = text if pixels == about.size else f"{text or 'copies'} at {pixels} pixels"
-        elif about.editions:
-            firsts = (next(iter(part)) for part in (self.train, self.test))
-            sides = {_decoded(*first, lambda image: min(image.size)) for first in firsts}
-            text = next((f"copies at {side} pixels" for side in about.editions if sides == {side}), "")
+        else:  # photographs differ in size, unless somebody has scaled them
+            sample = (image for part in (self.train, self.test) for image in itertools.islice(part, _SAMPLED))
+            sides = set()
+            for where, content in sample:
+                with suppress(DataError):  # training will name a damaged one
+                    sides.add(_decoded(where, content, lambda image: min(image.size)))
+            side = max(sides, default=about.size)
+            if len(sides) == 1 and side <= max((256, *about.editions)):
+                text = f"copies at {side} pixels"
+            elif side < about.size:
+                text = f"copies of up to {side} pixels"
         return ", ".join(filter(None, (text, describe_part(about, self.classes, images))))
 
     @property

@@ -28,6 +28,7 @@ from unlocked.vision.data.registry import Description, Part, Read
 HELD_OUT = 5  # without a test set, one of this many images of each class is tested on
 SPLIT_SEED = 0  # of the choice of these images
 MEASURED = 2000  # at most this many training images give the mean and the standard deviation
+_SAMPLED = 20  # images by which losses are judged
 NAMED = 3  # files that a message names
 
 
@@ -82,6 +83,8 @@ class OwnImages:
             named = ", ".join(left_out[:NAMED]) + ", ..." * (len(left_out) > NAMED)
             say(f"left out {files} without a readable image or a class: {named}{advise(left_out)}")
         notes = [] if self.about.is_folder else [images.describe_part(self.about, self.classes, self.counts[0])]
+        for doubt in filter(None, [self.layout.doubt, *self._list_losses(parts[0][0])]):
+            say(f"{self.source}: {doubt}")
         if self.layout.test is None:
             (pixels, labels) = parts[0]
             held = _hold_out(parts[0][1])
@@ -92,6 +95,26 @@ class OwnImages:
         if left_out:
             notes.append(f"{files} left out")
         return parts[0], parts[1], self.source, ", ".join(filter(None, notes))
+
+    def _list_losses(self, pixels: np.ndarray) -> list[str]:
+        """Return how reading loses most of what the training images hold, judged by a sample of them."""
+        part = self.layout.train
+        if part.column is None:
+            part = Encoded(part.files[:: -(-len(part.files) // _SAMPLED)], part.classes)
+        opened = []
+        for _, content in itertools.islice(part, _SAMPLED):
+            with suppress(Exception):  # it was left out
+                image = viewer.open_image(content)
+                opened.append((max(image.size) > 2 * min(image.size), getattr(image, "n_frames", 1) > 2))
+        losses = {
+            "are over twice as long as wide, and only their central square is used": [long for long, _ in opened],
+            "have several frames, and only the first is used": [frames for _, frames in opened],
+            "are nearly blank in 8 bits on white: stretch 12-bit values, or give transparent ones a background": [
+                image.max() <= 16 or image.min() >= 240
+                for image in (pixels[:: len(pixels) // _SAMPLED + 1] if self.about.in_memory else ())
+            ],
+        }
+        return [f"most images {loss}" for loss, votes in losses.items() if 2 * sum(votes) > len(votes)]
 
     def _check(self, verify: bool) -> None:
         if self.about.is_folder and self.classes < 2:

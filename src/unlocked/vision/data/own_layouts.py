@@ -28,6 +28,7 @@ class Layout(NamedTuple):
     train: Encoded
     test: Encoded | None  # None if there are no test images with classes
     left_out: list[str]  # files that are named like images, but have no class or no readable format
+    doubt: str = ""  # what was guessed, if the folders allow another reading
 
 
 def find_layout(folder: Path, tested: Sequence[str]) -> Layout:
@@ -40,11 +41,17 @@ def find_layout(folder: Path, tested: Sequence[str]) -> Layout:
     for place in _search(folder):
         if (found := _in_place(place, tested)) is None:
             continue
+        if not found.train.column:
+            found = found._replace(doubt=_doubt_classes(folders_in(_find_parts(place)["train"][0])))
+        if place not in (inner, *inner.parents) and any(
+            _find_parts(other) for other in _filled(place.parent) if other != place
+        ):
+            found = found._replace(doubt=f"only {place.name} is read, not the folders beside it")
         if found.test is not None:
             return found
         if untested is None and (found.train.column or place in (inner, *inner.parents)):
             untested = found
-    return untested or _in_classes(inner, tested)
+    return untested or _in_folds(inner) or _beside_test(inner, tested) or _in_classes(inner, tested)
 
 
 def advise(left_out: Sequence[str]) -> str:
@@ -144,6 +151,42 @@ def _enter(folder: Path) -> Path:
     return filled[0] if is_wrapped and _filled(filled[0]) else folder
 
 
+def _in_folds(place: Path) -> Layout | None:
+    """Find `fold_0/<class>/`, `fold_1/<class>/` and so on."""
+    folders = _filled(place)
+    is_fold = re.compile(r"(cv|k?fold|split|part|batch|shard)[ _-]*\d+", re.IGNORECASE).fullmatch
+    if not (folders and all(is_fold(folder.name) and len(_filled(folder)) > 1 for folder in folders)):
+        return None
+    train, left_out = _by_class(folders)
+    return Layout(place, train, None, left_out, f"{folders[0].name} to {folders[-1].name} are joined")
+
+
+def _beside_test(place: Path, tested: Sequence[str]) -> Layout | None:
+    """Find `<class>/` with `test/<class>/`."""
+    folders = _filled(place)
+    names = {folder.name.casefold() for folder in folders if not _name_part(folder)}
+    parts = {
+        folder: part
+        for folder in folders
+        if (part := _name_part(folder)) in tested and names & {below.name.casefold() for below in _filled(folder)}
+    }
+    if not parts:
+        return None
+    train, left_out = _collect((folder.name, folder) for folder in folders if folder not in parts)
+    test, lost = _by_class([min(parts, key=lambda folder: tested.index(parts[folder]))])
+    return Layout(place, train, test, left_out + lost)
+
+
+def _doubt_classes(folders: Sequence[Path]) -> str:
+    """Return why these folders may not be classes, or an empty text."""
+    if named := [folder.name for folder in folders if _name_part(folder) in ("test", "val")]:
+        return f"{named[0]} counts as a class; if it is a test set, give it a folder for each class"
+    inner = [{below.name for below in folders_in(folder) if not _name_part(below)} for folder in folders]
+    if len(inner) > 1 and len(common := sorted(set.intersection(*inner))) > 1:
+        return f"{folders[0].name} to {folders[-1].name} count as classes, not their subfolders such as {common[0]}"
+    return ""
+
+
 def _in_classes(place: Path, tested: Sequence[str]) -> Layout:
     """Find `<class>/`, or `<class>/train/` with `<class>/test/`."""
     folders = _filled(place)
@@ -161,7 +204,7 @@ def _in_classes(place: Path, tested: Sequence[str]) -> Layout:
         lost = []
     named = layouts.find_part_folders(place)
     if train.files and not ("train" in named and len(named) > 1):
-        return Layout(place, train, test, left_out + lost)
+        return Layout(place, train, test, left_out + lost, _doubt_classes(folders))
     where = named.get("train", [place])[0]
     if any(_images_in(where)):
         raise DataError(f"{where} has images of unknown classes: put them into a folder for each class")
