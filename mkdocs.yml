@@ -7,15 +7,21 @@ theme:
   font: false # no requests to other servers
   features: [navigation.sections, toc.integrate]
 markdown_extensions: [admonition, tables, attr_list, md_in_html, pymdownx.superfences]
-plugins: [search]
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [src]
+          options: { heading_level: 3, show_root_heading: true, show_source: false, show_bases: false, members_order: source, filters: ["!^_"] }
 hooks: [docs/mkdocs_hooks.py]
-exclude_docs: "*.py*"
+exclude_docs: "mkdocs_hooks*"
 not_in_nav: paper_figures/
 validation:
   links: { not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn }
 nav:
   - index.md
   - Results: [gallery.md, results.md, verdicts.md, costs.md, differences.md, artifact.md]
-  - Use: [install.md, cells.md, data.md, cluster.md, tracking.md]
+  - Use: [install.md, cells.md, own_method.md, data.md, cluster.md, tracking.md]
   - Methods: [async_gossip.md, forward_gradient.md]
-  - Reference: [design.md, settings.md]
+  - Reference: [api.md, commands.md, design.md, settings.md]

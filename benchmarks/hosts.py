@@ -38,6 +38,7 @@ from torch.nn.utils import parameters_to_vector
 
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.distributed.exchange import Memory
+from unlocked.vision.models import build
 
 BATCH = 32
 INPUTS = 768
@@ -66,10 +67,18 @@ class Job:
     average: bool = False  # whether gossip ends with `average_`
     mean_at: float | None = None  # time at which host 0 calls `mean`
     events: tuple[tuple[float, str, int], ...] = ()  # time; "cut", "mend" or "kill"; host
+    net: str = "mlp"  # or resnet18, at an eighth of its width
 
 
 def perceptron(width: int) -> nn.Module:
     return nn.Sequential(nn.Linear(INPUTS, width), nn.ReLU(), nn.Linear(width, CLASSES))
+
+
+def build_net(job: Job) -> nn.Module:
+    if job.net == "mlp":
+        return perceptron(job.width)
+    net = build(job.net, classes=CLASSES, channels=3, size=16, width=0.125, seed=job.seed)
+    return nn.Sequential(nn.Unflatten(1, (3, 16, 16)), net)
 
 
 # The network
@@ -177,7 +186,7 @@ def prepared(job: Job, model: nn.Module, optimizer: Any) -> tuple[nn.Module, Cal
     if job.method == "local":
         averager = PeriodicModelAverager(job.options["period"], warmup_steps=job.options["period"] - 1)
         return model, lambda: averager.average_parameters(model.parameters()), None
-    module = model if job.method == "none" else DistributedDataParallel(model)
+    module = model if job.method == "none" else DistributedDataParallel(model, broadcast_buffers=False)
     if job.method == "fp16":
         module.register_comm_hook(None, default_hooks.fp16_compress_hook)
     if job.method == "powersgd":
@@ -212,7 +221,7 @@ class Host:
         logging.getLogger("unlocked.gossip").addHandler(self.log)
         dist.init_process_group("gloo", f"file://{self.folder}/store", rank=self.rank, world_size=len(self.job.mbit))
         torch.manual_seed(self.job.seed)
-        self.model = perceptron(self.job.width)
+        self.model = build_net(self.job)
         self.optimizer = torch.optim.SGD(self.model.parameters(), lr=0.0, momentum=0.9)
         self.module, self.after, self.gossip = prepared(self.job, self.model, self.optimizer)
         torch.manual_seed(1 + 1000 * self.job.seed + self.rank)

@@ -1,6 +1,6 @@
 """Compares `AsyncGossip` with its peers between hosts whose links are limited, and disturbs it.
 
-Run `python benchmarks/network.py --data data` as root on an otherwise idle Linux machine; it takes under an hour.
+Run `python benchmarks/network.py --data data` as root on an otherwise idle Linux machine; it takes about an hour.
 `hosts.py` says how the hosts are made. Every run is added to `benchmarks/results/network.json` and not repeated, so the
 script can be stopped and continued; delete the file to measure anew. It writes `network.md` and the guide's figure.
 DiLoCo is measured only if torchft is installed.
@@ -42,6 +42,7 @@ HERE = Path(__file__).parent
 SECONDS = 40.0
 SEEDS = (1, 2, 3)  # seed 0 chooses the settings
 TARGETS = (38, 40, 42)  # accuracies in per cent
+TEST_IMAGES = {"mlp": 10_000, "resnet18": 2500}
 SLOW = 1.0  # Mbit/s; a vector takes eight gradients
 FAST = 50.0  # Mbit/s
 LINKS = {"all links slow": (SLOW,) * 8, "one link slow": (FAST,) * 7 + (SLOW,), "all links fast": (1000.0,) * 8}
@@ -64,7 +65,8 @@ IN_TORCH = ("local SGD", "PowerSGD", "DDP, fp16", "DDP")
 ON_FAST_LINKS = ("AsyncGossip", "DDP")
 TOGETHER_FAST = 4  # runs at the same time on fast links, which take more of the CPU
 RATES = (0.003125, 0.00625, 0.0125, 0.025, 0.05, 0.1, 0.2, 0.4)  # learning rates
-FIRST = 4  # where in RATES the search starts
+OPTIONS = {name: options for name, (_, options, _) in METHODS.items()}
+ON_SLOW_LINKS = Job("gossip", LINKS["all links slow"], SECONDS, lr=0.05)  # where the search starts
 Row = dict[str, Any]
 
 
@@ -79,7 +81,7 @@ class Book:
 
     def find(self, job: Job) -> Row | None:
         plain = json.loads(json.dumps(asdict(job)))
-        return next((row for row in self.rows if row["job"] == plain), None)
+        return next((row for row in self.rows if {"net": Job.net} | row["job"] == plain), None)
 
     def measure(self, stage: str, jobs: Sequence[Job], together: int) -> list[Row]:
         """Return the rows of these jobs. If the stage was chosen, first run the missing ones, some at the same time."""
@@ -88,11 +90,11 @@ class Book:
         while missing:
             some = missing[:together]
             missing = missing[together:]
-            learns = stage in ("search", "learn", "schedules")
+            learns = stage in ("search", "learn", "schedules", "contest")
             noise = torch.randn(1024, hosts.INPUTS), torch.randint(hosts.CLASSES, (1024,))
             results, cpu = hosts.run(some, self.data("train") if learns else noise, learns)
             for job, found in zip(some, results, strict=True):
-                row = {"hung": True} if found is None else summary(job, found, self.data("test") if learns else None)
+                row = {"hung": True} if found is None else summary(job, found, self.data if learns else None)
                 print(job.method, job.options, job.lr, job.seed, {**row, "accuracy": row.get("accuracy", [0])[-1]}, cpu)
                 self.rows.append({"job": json.loads(json.dumps(asdict(job))), "cpu": round(cpu, 2), **row})
             self._write()
@@ -121,7 +123,7 @@ class Book:
 
 
 @torch.no_grad()
-def summary(job: Job, found: dict[int, Row], test: Data | None) -> Row:
+def summary(job: Job, found: dict[int, Row], data: Callable[[str], Data] | None) -> Row:
     """Reduce the measurements of a run's hosts to a few numbers."""
     stamps = [[0.0, *(t for t in own["steps"] if t < job.seconds)] for own in found.values()]
     shares = [8e-6 * (own["sent"][-1] - own["sent"][2]) / (0.9 * job.seconds * job.mbit[k]) for k, own in found.items()]
@@ -147,36 +149,40 @@ def summary(job: Job, found: dict[int, Row], test: Data | None) -> Row:
         row["told"] = [
             any("keeps its own" in one or "mean without" in one for one in own["said"]) for own in found.values()
         ]
-    if test is not None:
-        net = hosts.perceptron(job.width)
+    if data is not None:
+        net = hosts.build_net(job).eval()
+        images, labels = (part[: TEST_IMAGES[job.net]] for part in data("test"))
         row["accuracy"] = []
         models = torch.stack([torch.stack(own["models"]) for own in found.values()])
         row["distance"] = round(float(models[:, 1:].var(0, correction=0).sum(1).mean()), 4)
         row["loss"] = round(float(np.mean([np.mean(own["losses"][-50:]) for own in found.values()])), 4)
         row["bytes"] = sum(own["sent"][-1] - own["sent"][0] for own in found.values())
-        for vector in models.mean(0):
+        for vector in models.mean(0)[0 if job.seed else -1 :]:  # the search needs only the last
             torch.nn.utils.vector_to_parameters(vector, net.parameters())
-            row["accuracy"].append(round(100 * float((net(test[0]).argmax(1) == test[1]).float().mean()), 2))
+            torch.optim.swa_utils.update_bn([data("train")[0][:500]], net)
+            answers = torch.cat([net(batch).argmax(1) for batch in images.split(250)])
+            row["accuracy"].append(round(100 * float((answers == labels).float().mean()), 2))
     return row
 
 
 # Learning
 
 
-def search(book: Book, links: tuple[float, ...], names: Sequence[str], together: int) -> dict[str, Job]:
-    """Return each method's job with the best final accuracy on seed 0.
+def search(book: Book, base: Job, options: dict[str, list[Row]], together: int) -> dict[str, Job]:
+    """Return each method's job with the best final accuracy on seed 0, among its `options` and the learning rates.
 
     From the middle option and learning rate, the search goes on until all neighbours of the best job are worse.
     """
-    best = {name: (len(METHODS[name][1]) // 2, FIRST) for name in names}
+    names = [*options]
+    best = {name: (len(options[name]) // 2, RATES.index(base.lr)) for name in names}
 
     def job_at(name: str, place: tuple[int, int]) -> Job:
-        return Job(METHODS[name][0], links, SECONDS, METHODS[name][1][place[0]], RATES[place[1]])
+        return replace(base, method=METHODS[name][0], options=options[name][place[0]], lr=RATES[place[1]])
 
     def around(name: str) -> list[tuple[int, int]]:
         i, j = best[name]
         near = (i, j), (i, j - 1), (i, j + 1), (i - 1, j), (i + 1, j)
-        return [(i, j) for i, j in near if 0 <= i < len(METHODS[name][1]) and 0 <= j < len(RATES)]
+        return [(i, j) for i, j in near if 0 <= i < len(options[name]) and 0 <= j < len(RATES)]
 
     def score(name: str, place: tuple[int, int]) -> float:
         return (book.find(job_at(name, place)) or {}).get("accuracy", [0.0])[-1]
@@ -192,12 +198,13 @@ def search(book: Book, links: tuple[float, ...], names: Sequence[str], together:
 
 def learning(book: Book) -> dict[str, dict[str, list[Row]]]:
     """Return the runs by links and method. Compared runs of one seed run at the same time."""
-    slow = search(book, LINKS["all links slow"], [*METHODS], len(METHODS))
+    slow = search(book, ON_SLOW_LINKS, OPTIONS, len(METHODS))
+    fast = replace(ON_SLOW_LINKS, mbit=LINKS["all links fast"])
     cases = {
         "all links slow": slow,
         "one link slow": {name: replace(job, mbit=LINKS["one link slow"]) for name, job in slow.items()},
         LATENCY: {name: replace(job, milliseconds=25.0) for name, job in slow.items()},
-        "all links fast": search(book, LINKS["all links fast"], ON_FAST_LINKS, TOGETHER_FAST),
+        "all links fast": search(book, fast, {name: OPTIONS[name] for name in ON_FAST_LINKS}, TOGETHER_FAST),
     }
     found = {}
     for case, jobs in cases.items():
@@ -219,16 +226,19 @@ def reached(row: Row, target: float) -> float:
     return (look - (curve[look] - target) / (curve[look] - curve[look - 1])) * row["job"]["seconds"] / LOOKS
 
 
+def describe_settings(job: Row) -> str:
+    settings = {"lr": job["lr"]} | {key: value for key, value in job["options"].items() if key != "compression"}
+    return ", ".join(f"{key} {value}" for key, value in settings.items()).replace("_", " ")
+
+
 def learning_table(found: dict[str, dict[str, list[Row]]]) -> Iterator[Row]:
     for case, methods in found.items():
         for name, rows in methods.items():
-            job = rows[0]["job"]
-            settings = {"lr": job["lr"]} | {key: value for key, value in job["options"].items() if key != "compression"}
             times = {target: median(reached(row, target) for row in rows) for target in TARGETS}
             yield {
                 "links": case,
                 "method": name,
-                "settings": ", ".join(f"{key} {value}" for key, value in settings.items()).replace("_", " "),
+                "settings": describe_settings(rows[0]["job"]),
                 "seeds": len(rows),
                 **{f"s to {key} %": f"{value:.1f}" if value < math.inf else "never" for key, value in times.items()},
                 "final %": round(median(row["accuracy"][-1] for row in rows), 1),
@@ -265,6 +275,10 @@ SCHEDULED = {
 }
 
 
+def format_range(ratios: np.ndarray) -> str:
+    return f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+
+
 def schedule_table(book: Book) -> Iterator[Row]:
     """Yield the regular schedule's results over those of the Poisson one, which ran beside it with the same seed."""
     measures = {key: itemgetter(key) for key in ("bytes", "distance", "loss")}
@@ -275,9 +289,44 @@ def schedule_table(book: Book) -> Iterator[Row]:
         rows = book.measure("schedules", jobs, 2 * (24 // len(job.mbit)))
         if len(rows) == len(jobs):
             values = {key: np.array([*map(measure, rows)]) for key, measure in measures.items()}
-            ratios = {key: np.sort(own[::2] / own[1::2]) for key, own in values.items()}
-            texts = {key: f"{median(own):.2f} ({own[0]:.2f} to {own[-1]:.2f})" for key, own in ratios.items()}
+            texts = {key: format_range(own[::2] / own[1::2]) for key, own in values.items()}
             yield {"case": case, **texts, "CPU": max(row["cpu"] for row in rows)}
+
+
+GRAPHS = [{"schedule": "regular", "graph": graph} for graph in ("hypercube", "ring")]
+CONTESTANTS = {"AsyncGossip, 4 bits": [graph | {"compression": 4} for graph in GRAPHS], "AsyncGossip": GRAPHS}
+CONTESTANTS |= {name: OPTIONS[name] for name in ("DiLoCo", "local SGD", "PowerSGD")}
+CONTESTS = {  # by net: where the search starts, runs at the same time, and the accuracy to reach
+    "MLP": (ON_SLOW_LINKS, 5, 40),
+    "ResNet-18": (replace(ON_SLOW_LINKS, net="resnet18", mbit=(2.35,) * 8, seconds=45.0, gradient=0.3), 1, 30),
+}
+CONTEST_SEEDS = (4, 5, 6)  # of no other section, so that all these runs come from one call
+
+
+def contest_table(book: Book) -> Iterator[Row]:
+    """Yield each method's time to an accuracy on slow links, also relative to that of gossip's best peer."""
+    options = CONTESTANTS
+    for net, (base, together, target) in CONTESTS.items():
+        best = search(book, base, options, together)
+        options = {name: [job.options] for name, job in best.items()} | {"DiLoCo": DILOCO}
+        jobs = [replace(job, seed=seed) for seed in CONTEST_SEEDS for job in best.values()]
+        if len(rows := book.measure("contest", jobs, together)) < len(jobs):
+            continue
+        runs = {name: rows[number :: len(best)] for number, name in enumerate(best)}
+        times = {name: np.array([reached(row, target) for row in runs[name]]) for name in best}
+        of_peer = min((times[name] for name, job in best.items() if job.method != "gossip"), key=median)
+        for name, job in best.items():
+            is_reached = median(times[name]) < math.inf
+            yield {
+                "net": f"{net} to {target} %",
+                "method": name,
+                "settings": describe_settings(asdict(job)),
+                "seconds": f"{median(times[name]):.1f}" if is_reached else "never",
+                "time / best peer's": format_range(times[name] / of_peer) if is_reached else "",
+                "final %": round(median(row["accuracy"][-1] for row in runs[name]), 1),
+                "gradients": median(sum(row["steps"]) for row in runs[name]),
+                "CPU": max(row["cpu"] for row in runs[name]),
+            }
 
 
 def draw(found: dict[str, dict[str, list[Row]]], path: Path) -> None:
@@ -405,14 +454,17 @@ def disturbed(seed: int, timeout: float) -> Job:
 
 
 def chaos_table(book: Book) -> Iterator[Row]:
-    for timeout in TIMEOUTS:
+    for schedule, timeout in product(("poisson", "regular"), TIMEOUTS):
         jobs = [disturbed(seed, timeout) for seed in range(book.options.disturbed)]
+        if schedule == "regular":
+            jobs = [replace(job, options=job.options | {"schedule": schedule}) for job in jobs[::5]]
         ends = defaultdict(list)
         for row in book.measure("chaos", jobs, book.options.together):
             ends[outcome(row)].append(row)
         for end, rows in sorted(ends.items()):
             cuts = [mend[0] - cut[0] for cut, mend, _ in (row["job"]["events"] for row in rows)]
             yield {
+                "schedule": schedule,
                 "timeout": timeout,
                 "end": end,
                 "runs": len(rows),
@@ -480,11 +532,22 @@ the network could gain much.
 
 ## Schedules
 
-The same training with `schedule="regular"`, divided by that with `"poisson"`, which all other sections use: median and
+The same training with `schedule="regular"`, divided by that with `"poisson"`, which is the default: median and
 range of three seeds. Distance is the consensus distance over the run, loss that of each host's last 50 batches. The
 learning rates are those chosen above for eight hosts and the Poisson schedule.
 
 {schedules}
+
+## The regular schedule against the peers, also with ResNet-18
+
+The training of the first section with all links slow, on three new seeds; ratios are median and range over them. Gossip
+has the better of ring and hypercube. ResNet-18 has an eighth of its width (176 000 parameters) and trains for 45 s,
+with gradients of 0.3 s and links of 2.35 Mbit/s, so that a vector again takes eight gradients. Learning rates and
+DiLoCo's options are searched anew; other options are the MLP's. No method sends BatchNorm statistics: they are computed
+from 500 training images before each test, which has 2500 images. A step takes 30 ms of CPU time, so hosts that step
+together wait for the two cores, which costs the synchronous methods up to a tenth of their time.
+
+{contest}
 
 ## Speed
 
@@ -529,7 +592,7 @@ and three seeds:
 
 
 def main() -> None:
-    stages = ["search", "learn", "schedules", "speed", "trials", "memory", "breaks", "chaos", "rings"]
+    stages = ["search", "learn", "schedules", "contest", "speed", "trials", "memory", "breaks", "chaos", "rings"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--stages", nargs="*", choices=stages, default=stages, help="to measure (default: all)")
     parser.add_argument("--links", default="", help="learn only on links whose description starts with this")
@@ -552,7 +615,7 @@ def main() -> None:
     found = learning(book)
     tables = {"learning": learning_table(found), "ratios": ratio_table(found), **speed_tables(book)}
     tables |= {"memory": memory_table(book), "chaos": chaos_table(book), "rings": ring_table(book)}
-    tables["schedules"] = schedule_table(book)
+    tables |= {"schedules": schedule_table(book), "contest": contest_table(book)}
     shown = {key: pd.DataFrame(rows).round(3).to_markdown(index=False) for key, rows in tables.items()}
     shown["trials"] = "\n".join(f"- {sentence}" for sentence in trials(book))
     page = TEXT.format(**made["hardware"], **made["versions"], **shown)

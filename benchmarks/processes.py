@@ -222,7 +222,7 @@ def share(line: socket.socket, worker: int, x: torch.Tensor, count: int) -> floa
 
     Worker 0 sends requests and worker 1 replies.
     """
-    memory, where, mark = Memory.made(x, 1)
+    memory, where, mark = Memory.allocate(x, 1)
     channel = Channel(line)
     channel.send("memory", where, mark)
     _, where, mark = channel.receive()

@@ -247,7 +247,7 @@ A5:
     - grid: { <<: *slow, method: baseline, graph: ring, pairing: availability }
   parts:
     same_gradients:
-      says: time for the same gradients, AR-SGD / asynchronous
+      says: time for the same gradients, all-reduce / asynchronous
       unit: ratio
       statistic: synchronous_time
       arguments: { workers: [4, 8, 16, 32, 64], seeds: 3 }
@@ -259,7 +259,7 @@ A5:
     equal_loss:
       limit: true
       caveat: to equal loss
-      says: time to equal loss with nearly equal gradient times, AR-SGD / asynchronous
+      says: time to equal loss with nearly equal gradient times, all-reduce / asynchronous
       unit: ratio
       statistic: ratio
       arguments: { measure: time_to_loss, of: { method: allreduce }, to: { method: baseline } }
@@ -267,7 +267,7 @@ A5:
       above: 1.0
     time:
       limit: true
-      says: time to equal loss with exponential gradient times, AR-SGD / asynchronous, n = ${scale.acid.largest}
+      says: time to equal loss with exponential gradient times, all-reduce / asynchronous, n = ${scale.acid.largest}
       unit: ratio
       statistic: ratio
       arguments:
@@ -288,7 +288,7 @@ A5:
       above: 0.0
     straggler:
       limit: true
-      says: time to equal loss, AR-SGD / asynchronous, with / without a slow worker
+      says: time to equal loss, all-reduce / asynchronous, with / without a slow worker
       unit: ratio
       statistic: ratio_growth
       arguments:

@@ -1,11 +1,11 @@
-"""Hooks of `mkdocs build`: the manual links to shipped results outside its folder, so the site gets copies of them."""
+"""Hooks of `mkdocs build`: the manual links to results and examples outside it, so the site gets copies of them."""
 
 import re
 from pathlib import Path
 
 from mkdocs.structure.files import File
 
-LINKED = re.compile(r"\.\./(paper_figures/[\w/.]+)")
+LINKED = re.compile(r"\.\./((?:paper_figures|examples)/[\w/.]+)")
 
 
 def on_files(files, config):
@@ -18,4 +18,4 @@ def on_files(files, config):
 
 def on_page_markdown(markdown, **_):
     """Let links point to the copies. Pictures need no change, as each page has a folder of its own."""
-    return markdown.replace("](../paper_figures/", "](paper_figures/")
+    return re.sub(r"]\(\.\./(paper_figures|examples)/", r"](\1/", markdown)

@@ -21,6 +21,7 @@ EXCEPTIONS = {
     "f06cba4": ("unlocked.gossip.distributed.client:Client.__init__",),  # by __new__: gossip/test_earlier_calls.py
     "9c7547b": ("unlocked.gossip.distributed.steps:Steps.__init__",),  # has the order of f06cba4 again
 }
+RENAMED = {pair for functions in aliases.KEYWORDS.values() for names in functions.values() for pair in names.items()}
 
 
 def find_loss(line):
@@ -38,7 +39,7 @@ def find_loss(line):
     positional, _, keywords = arguments.partition("*")
     positional, keywords = (text.replace(",", " ").split() for text in (positional, keywords))
     in_order = len(taken) >= len(positional) and all(
-        old == new or old[0] == "_" for old, new in zip(positional, taken, strict=False)
+        old == new or old[0] == "_" or (old, new) in RENAMED for old, new in zip(positional, taken, strict=False)
     )
     return "" if in_order and {*keywords} <= {*taken} else f"{line} takes {taken}"
 
@@ -63,6 +64,12 @@ def test_no_old_name_is_in_use_again():
         for old in names:
             today = pkgutil.resolve_name(resolve_path(f"unlocked.{path}.{old}"))
             assert getattr(module, old) is today, f"{path}.{old}"
+
+
+def test_an_old_keyword_reaches_todays_argument():
+    from unlocked.forward_gradient import heads
+
+    assert repr(heads.linear(given=[(4,)], classes=3)) == repr(heads.linear(shapes=[(4,)], classes=3))
 
 
 def test_old_pickles_load():

@@ -135,6 +135,7 @@ def test_each_kind_gets_a_row_and_a_record_that_opens_without_it(compare, forget
     plan = plan_of(KINDS[compare][0], compare)
     stem = train_and_draw(plan)
     ((paper, added),) = list_pairs(plan)
+    assert integrity.is_valid(integrity.folder_of(Path("results"), added), replace(added))
     assert (paper.seed, paper.optim, paper.data) == (added.seed, added.optim, added.data)
     forget()
     *_, values, differences = json.loads(stem.with_suffix(".json").read_text())["table"]["rows"]

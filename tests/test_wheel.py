@@ -173,10 +173,11 @@ def test_the_page_on_own_methods_can_be_followed(site: Path, tmp_path: Path) -> 
     environment["PYTHONPATH"] = str(site)
     done = subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    assert re.findall(r"chosen: (\d+) runs", done.stderr) == ["2", "2", "9"]
-    assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == 13
+    assert re.findall(r"chosen: (\d+) runs", done.stderr) == ["2", "2", "6"]
+    assert "no fingerprint" not in done.stderr
+    assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == 10
     for name in ("report.html", "wandb_report_forward_gradient.json"):
         assert "‡ sparse local guess" in (tmp_path / "results" / "quick" / name).read_text()
     report = (tmp_path / "results/quick/wandb_report_acid.json").read_text()
-    assert re.search(r"but method=heavy_ball\. Paired difference .*?\] \(3 seeds\)", report)
-    assert "‡ heavy ball, β = 0.2" in (tmp_path / "paper_figures/quick/acid/figure_4.csv").read_text()
+    assert re.search(r"but method=heavy_ball\. Paired difference .*?\] \(2 seeds\)", report)
+    assert "‡ heavy ball, β = 0.2" in (tmp_path / "paper_figures/quick/acid/figure_5.csv").read_text()

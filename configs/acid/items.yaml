@@ -58,7 +58,7 @@ figure_3:
   paper_setting: &cifar10 CIFAR-10, ResNet-18, 300 epochs
   caption: >
     Training loss of the workers for the asynchronous baseline on the complete graph: (a) for growing numbers of workers
-    n, at one communication per gradient; (b) by communication rate, and with all-reduce (AR-SGD). All runs compute the
+    n, at one communication per gradient; (b) by communication rate, and with all-reduce. All runs compute the
     same total number of gradients. Lines show the mean over seeds, bands the range. The published accuracy in (b) is
     from the paper's caption, read from a machine transcript (OCR) of the PDF.
   build: unlocked.papers.acid.items.paper_figures.figure_3
@@ -148,7 +148,7 @@ table_3:
   caption: >
     Not the paper's setting: our minutes are computed from a time model, without training; the paper's are measured on
     A100 GPUs. Both are for 300 epochs of CIFAR-10 with ResNet-18, in batches of 128 per worker. Asynchronous workers
-    never wait. With all-reduce (AR-SGD), every step waits for the slowest worker, and the all-reduce overlaps with its
+    never wait. With all-reduce, every step waits for the slowest worker, and the all-reduce overlaps with its
     backward pass, as in DistributedDataParallel.
   build: unlocked.papers.acid.items.paper_tables.table_3
 table_4:
@@ -231,7 +231,7 @@ complete_graph:
   title: the complete graph against all-reduce
   caption: >
     Training loss of the workers for the asynchronous baseline on the complete graph (one communication per gradient)
-    and for all-reduce (AR-SGD), for growing numbers of workers n. The total number of gradients is the same for every
+    and for all-reduce, for growing numbers of workers n. The total number of gradients is the same for every
     n. Lines show the mean over seeds, bands the range.
   build: unlocked.papers.acid.items.figures.complete_graph
   panels: { over_epochs: [train_loss] }
@@ -256,7 +256,7 @@ larger_setting:
   caption: >
     Training loss of the workers and test accuracy of the averaged model at one communication per gradient. Gradient
     durations follow a gamma distribution, and messages take time (the table of run statistics in the larger setting has
-    the values); all-reduce (AR-SGD) is a ring all-reduce; gossip pairs workers first come, first served. Lines show the
+    the values); all-reduce runs on a ring; gossip pairs workers first come, first served. Lines show the
     mean over seeds, bands the range.
   build: unlocked.papers.acid.items.figures.larger_setting
   panels: { over_epochs: [train_loss, test_accuracy], over_log_time: [train_loss, test_accuracy] }
@@ -283,7 +283,7 @@ training_time:
   caption: >
     Minutes are computed for 300 epochs of CIFAR-10 in batches of 128 (117 000 gradients) with ResNet-18 in float32.
     Time model: a gradient takes 0.1 s on average, with the spread that the row names (gamma distribution); links have a
-    latency of 50 µs and a bandwidth of 1.25 GB/s. AR-SGD makes a ring all-reduce after every step. Overlapped: the
+    latency of 50 µs and a bandwidth of 1.25 GB/s. All-reduce runs on a ring after every step. Overlapped: the
     all-reduce already runs during the slowest worker's backward pass (two thirds of a gradient's time), in the best
     case, in which all of it can overlap. Asynchronous workers never wait and communicate while they compute. Lost at a
     barrier: the share of its time that a worker on the ring would lose if it waited for one averaging per gradient, as

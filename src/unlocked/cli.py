@@ -44,10 +44,10 @@ PAIRS = {**MANY, "default": [], "metavar": "KEY=VALUE"}
 FLAG = {"action": "store_true"}
 ZIP = {"type": Path, "nargs": "?", "const": Path(), "metavar": "ZIP"}
 OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
-    "name": {"metavar": "NAME"},
-    "names": {"nargs": "+", "metavar": "NAME"},
+    "name": {"metavar": "NAME", "help": "which one"},
+    "names": {"nargs": "+", "metavar": "NAME", "help": "one or more names"},
     "selection": {"nargs": "*", "metavar": "ITEM|SETTING=VALUE", "help": "e.g. acid_table_4 workers=32,64 seed=0"},
-    "words": {"nargs": argparse.REMAINDER},
+    "words": {"nargs": argparse.REMAINDER, "help": "targets, --config KEY=VALUE, and other options of Snakemake"},
     "configs": {"nargs": "*", "type": Path, "metavar": "CONFIG", "help": "settings files, one per run"},
     "--scale": {"default": "quick", "help": "quick, reduced, photographs, gpu, paper (default: %(default)s)"},
     "--set": {**PAIRS, "help": "change settings of the scale, e.g. seeds=[0,1,2]"},
@@ -388,10 +388,12 @@ def docs(arguments: argparse.Namespace) -> None:
 def settings(arguments: argparse.Namespace) -> None:
     """List all settings."""
     from unlocked.items.output import write_text
-    from unlocked.workflow import settings_docs
+    from unlocked.workflow import _commands_docs, settings_docs
 
     page = settings_docs.render_page()
     print(write_text(paths.writable_path(settings_docs.PAGE), page) if arguments.write else page)
+    if arguments.write:
+        print(write_text(paths.writable_path(_commands_docs.PAGE), _commands_docs.render_page(parser())))
 
 
 PLANNED = "--scale --set --runtime"

@@ -214,4 +214,4 @@ def test_a_batch_of_ignored_labels_has_no_slope():
     def losses(logits):
         return forward_mode.per_sample_losses(functional.cross_entropy, logits, torch.full((2,), -100))
 
-    assert forward_mode.derivative(losses, torch.ones(2, 3), torch.eye(2, 3)).tolist() == [0, 0]
+    assert forward_mode.compute_jvp(losses, torch.ones(2, 3), torch.eye(2, 3)).tolist() == [0, 0]

@@ -28,17 +28,17 @@ def test_measures_are_plain_numbers_for_every_estimated_block(
     for metric in ("cosine", "norm_ratio", "target_norm", "guess_norm", "coefficient", "coefficient_q90"):
         assert {block for name, block in found if name == metric} == {0, 1}
     for metric in ("estimate_cosine", "estimate_relative_error"):
-        assert {block for name, block in found if name == metric} == {measures.WHOLE, 0, 1}
+        assert {block for name, block in found if name == metric} == {measures.ALL_BLOCKS, 0, 1}
     assert all(-1.000001 <= value <= 1.000001 for (metric, _), value in found.items() if "cosine" in metric)
     assert (("cosine/body.0.weight", 0) in found) == (space == "weight")
 
 
 def test_backpropagation_has_no_error_and_full_alignment() -> None:
     found = small_net().estimate("global", "global", measure=True).measures
-    for block in (measures.WHOLE, 0, 1):
+    for block in (measures.ALL_BLOCKS, 0, 1):
         assert found["estimate_cosine", block] == pytest.approx(1)
         assert found["estimate_relative_error", block] == pytest.approx(0, abs=1e-9)
-        if block != measures.WHOLE:
+        if block != measures.ALL_BLOCKS:
             assert found["cosine", block] == found["norm_ratio", block] == pytest.approx(1)
 
 

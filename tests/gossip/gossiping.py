@@ -155,7 +155,7 @@ def stand_still(gossip: AsyncGossip) -> None:
     """Stop the averagings and copy the current x to the model; from now on neither changes."""
     gossip._averaging.hold()
     gossip._vectors.step()
-    gossip._vectors.show()
+    gossip._vectors.copy_to_model()
     gossip._vectors.x_tilde.copy_(gossip._vectors.x)  # or x would go on mixing with it as time passes
 
 
@@ -436,7 +436,7 @@ def nodes(rank: int, kind: str) -> dict[str, Any]:
 
 def shown(model: nn.Module) -> list[float]:
     """Return this rank's parameters, or its shards of them."""
-    return [value for p in model.parameters() for value in parameters.local(p).flatten().tolist()]
+    return [value for p in model.parameters() for value in parameters.local_shard(p).flatten().tolist()]
 
 
 def come_later(rank: int, options: dict[str, Any]) -> dict[str, Any]:

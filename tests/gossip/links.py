@@ -121,9 +121,9 @@ class Hosts:
 
     def average(self, times: int) -> None:
         """Make at least this many more averagings on every edge, then hold."""
-        before = {edge: self.made(*edge) for edge in self.cables}
+        before = {edge: self.allocate(*edge) for edge in self.cables}
         self.resume()
-        self.step_until(lambda: all(self.made(*edge) >= before[edge] + times for edge in self.cables))
+        self.step_until(lambda: all(self.allocate(*edge) >= before[edge] + times for edge in self.cables))
         self.hold()
 
     def total(self) -> torch.Tensor:

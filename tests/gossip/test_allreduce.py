@@ -1,4 +1,4 @@
-"""Tests of all-reduce SGD (AR-SGD): the update of a step, the learning rates, and the number and times of the steps."""
+"""Tests all-reduce in virtual time."""
 
 from __future__ import annotations
 

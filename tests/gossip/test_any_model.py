@@ -68,7 +68,7 @@ def test_what_a_narrow_weight_cannot_hold_stays_in_x(constants: Constants) -> No
         worker.average(torch.zeros(4), torch.full((4,), 2**-10))
         for _ in range(2):
             worker.step()
-            worker.show()
+            worker.copy_to_model()
     assert worker.x.tolist() == [1 + 2**-5] * 4 == narrow.tolist() + wide.tolist()
 
 
@@ -104,8 +104,6 @@ def test_an_error_in_the_service_ends_it_with_a_message(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_lora_on_a_pretrained_model(tmp_path: Path) -> None:
     """Two workers fine-tune DistilBERT, and their mean classifies sentences that neither has seen."""
-    pytest.importorskip("transformers")
-    pytest.importorskip("peft")
     first, second = run(tmp_path, 2, strangers.fine_tune, seconds=800)
     assert first["types"] == ["torch.bfloat16", "torch.float32"]
     assert first["sums"] == second["sums"]

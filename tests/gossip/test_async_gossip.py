@@ -27,7 +27,7 @@ from torch import nn
 from unlocked.errors import SettingError
 from unlocked.gossip import AsyncGossip, topology
 from unlocked.gossip.distributed import server
-from unlocked.gossip.distributed.parameters import ModelVectors, trained
+from unlocked.gossip.distributed.parameters import ModelVectors, list_trained
 from unlocked.gossip.distributed.wire import handshake, start_thread
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.reference import replay
@@ -317,11 +317,11 @@ def test_the_model_keeps_its_memory() -> None:
     like = network(0)
     memory = [p.data_ptr() for p in model.parameters()]
     worker = ModelVectors(list(model.parameters()), Constants.baseline())
-    worker.show()
+    worker.copy_to_model()
     for mine, before, where in zip(model.parameters(), like.parameters(), memory, strict=True):
         assert (mine.data_ptr(), mine.stride()) == (where, before.stride())
         assert torch.equal(mine, before)
-    worker.become(torch.zeros_like(worker.x))
+    worker.reset_to(torch.zeros_like(worker.x))
     assert all(not p.any() for p in model.parameters())
 
 
@@ -389,11 +389,11 @@ def test_refuses_parameters(change: Any, word: str) -> None:
     model = network(0)
     change(model)
     with pytest.raises(SettingError, match=word):
-        trained(model, SGD(model.parameters(), lr=0.1))
+        list_trained(model, SGD(model.parameters(), lr=0.1))
 
 
 def test_the_example() -> None:
-    """Both AR-SGD and gossip learn under torchrun; with gossip the fast worker computes more gradients."""
+    """Both all-reduce and gossip learn under torchrun; with gossip the fast worker computes more gradients."""
     command = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2", str(EXAMPLE)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, done.stderr

@@ -204,7 +204,7 @@ def test_memory_without_memfd_create(monkeypatch: pytest.MonkeyPatch, library: b
         monkeypatch.setattr("ctypes.CDLL", lambda _: None)
     like = torch.empty(2**23)
     before = psutil.Process().memory_info().rss
-    memory, where, mark = Memory.made(like, 8)
+    memory, where, mark = Memory.allocate(like, 8)
     memory.pair(7)[1][-1] = 3.0
     assert psutil.Process().memory_info().rss - before < 2**27  # of 2**29 bytes
     theirs = Memory.opened(like, where, mark)

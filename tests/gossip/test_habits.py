@@ -41,7 +41,7 @@ def test_weights_that_come_back_are_the_old_ones(change: str, era: int) -> None:
     worker = ModelVectors([*model.parameters()], ACID)
     for _ in range(2):
         model[0].weight.data.mul_(3)  # as many steps of an optimiser would
-        worker.go_on(by_hand=False)
+        worker.defer_step(by_hand=False)
     CHANGES[change](model)
-    worker.step(worker.touched())
+    worker.step(worker.is_edited())
     assert worker.era == era

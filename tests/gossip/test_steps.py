@@ -17,7 +17,7 @@ from unlocked.errors import SettingError
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.distributed import parameters
 from unlocked.gossip.distributed.parameters import ModelVectors
-from unlocked.gossip.distributed.steps import module_of
+from unlocked.gossip.distributed.steps import unwrap_model
 from unlocked.gossip.momentum import Constants
 
 ACID = Constants(0.3, 0.5, 1.0)
@@ -103,14 +103,14 @@ def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
     before = flat(model)
     CHANGES[kind](model)
     moved = flat(model) - before
-    worker.step(worker.touched())
+    worker.step(worker.is_edited())
     is_loaded = torch.cat([part.any().expand_as(part) for part in moved.split([32, 8, 16, 2])]) & bool(worker.era)
     assert bool(worker.era) == (moved.norm() > 0.1 * before.norm() and ".data" not in kind)
     torch.testing.assert_close(worker.x, torch.where(is_loaded, flat(model), x + moved))
     torch.testing.assert_close(worker.x_tilde, torch.where(is_loaded, flat(model), x_tilde + moved))
-    worker.show()
+    worker.copy_to_model()
     torch.testing.assert_close(flat(model), worker.x, rtol=0, atol=0)
-    assert not worker.touched()
+    assert not worker.is_edited()
 
 
 @pytest.mark.parametrize("shared", [False, True])
@@ -130,7 +130,7 @@ def test_long_vectors_give_the_same_bits(monkeypatch: pytest.MonkeyPatch, shared
             for weight in weights:
                 weight.mul_(1.5)
             worker.step()
-            worker.show()
+            worker.copy_to_model()
         ends.append([own.tolist() for own in (*weights, worker.x, worker.x_tilde, worker.read)])
     assert ends[0] == ends[1]
 
@@ -145,8 +145,8 @@ def test_replaced_weights_are_an_era(monkeypatch: pytest.MonkeyPatch) -> None:
     eras = []
     for change in ("nothing", "clipped", "a layer drawn anew", "a checkpoint", "nothing", "a checkpoint"):
         CHANGES[change](model)
-        worker.step(worker.touched())
-        worker.show()
+        worker.step(worker.is_edited())
+        worker.copy_to_model()
         eras.append(worker.era)
     assert eras == [0, 1, 1, 1, 1, 2]
     monkeypatch.setattr(parameters, "APART", 0.0)
@@ -169,9 +169,9 @@ def test_a_diverged_worker_spoils_nobody_and_can_start_anew() -> None:
     peer.answer(sent, back)
     worker.average(sent, back)
     assert peer.x.isfinite().all()
-    worker.show()
+    worker.copy_to_model()
     model.load_state_dict(good)
-    worker.step(worker.touched())
+    worker.step(worker.is_edited())
     assert torch.equal(worker.x, flat(model))
     assert torch.equal(worker.x_tilde, flat(model))
 
@@ -229,11 +229,11 @@ def test_a_closure_is_the_optimisers() -> None:
     """
     model = network()
     with AsyncGossip(model, torch.optim.LBFGS(model.parameters(), max_iter=3)) as gossip:
-        with pytest.raises(SettingError, match=r"make = 'backward': .*optimizer.step\(closure\)"):
+        with pytest.raises(SettingError, match=r"step_fn = 'backward': .*optimizer.step\(closure\)"):
             gossip.step(lambda: None) or gossip.step(backward_of(model))
         first = gossip.step(lambda: gossip._steps._optimizer.step(backward_of(model)))
         assert backward(model) < first
-        with pytest.raises(SettingError, match=r"make = 0\.5"):
+        with pytest.raises(SettingError, match=r"step_fn = 0\.5"):
             gossip.step(0.5)  # type: ignore[arg-type]
 
 
@@ -276,7 +276,7 @@ def test_new_parameters_are_followed(kind: str) -> None:
                 GROWTH[kind](model, optimizer)
         ends.append(flat(model))
     assert torch.equal(*ends)
-    assert len(gossip.state_dict()["x"]) == sum(p.numel() for p in parameters.trained(model, optimizer)) > 18
+    assert len(gossip.state_dict()["x"]) == sum(p.numel() for p in parameters.list_trained(model, optimizer)) > 18
     gossip.close()
 
 
@@ -288,7 +288,7 @@ def test_growing_keeps_the_vectors() -> None:
     worker.grow([new, old])
     assert (worker.x.tolist(), worker.x_tilde.tolist()) == ([5.0, 1.5, 1.5], [5.0, 2.0, 2.0])
     worker.step()
-    worker.show()
+    worker.copy_to_model()
     assert new.tolist() + old.tolist() == [5.0, 1.5, 1.5]
 
 
@@ -341,9 +341,9 @@ def test_what_else_waits_for_all(caplog: pytest.LogCaptureFixture, monkeypatch: 
     """FSDP's old wrapper is refused, because shards of one model would be averaged; SyncBatchNorm causes a warning."""
     wrapper = type("FullyShardedDataParallel", (nn.Sequential,), {})
     with pytest.raises(SettingError, match="must be cut up by torch's fully_shard"):
-        module_of(wrapper(network()), None)
+        unwrap_model(wrapper(network()), None)
     monkeypatch.setattr(dist, "get_world_size", lambda: 2)
-    module_of(nn.Sequential(nn.SyncBatchNorm(3)), None)
+    unwrap_model(nn.Sequential(nn.SyncBatchNorm(3)), None)
     assert "SyncBatchNorm waits for all ranks" in caplog.text
 
 

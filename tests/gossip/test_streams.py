@@ -33,14 +33,14 @@ def test_workers_converge_and_keep_their_sum(bits: int | None, near: bool) -> No
         ring.step_until(lambda: ring.spread() < 1e-4)
         ring.hold()
         assert_same(ring.total(), before)
-        assert all(ring.made(i, j) == ring.made(j, i) > 0 for i, j in ring.cables)
+        assert all(ring.allocate(i, j) == ring.allocate(j, i) > 0 for i, j in ring.cables)
 
 
 def test_chunks_are_averaged_one_after_the_other() -> None:
     """The centre of a star has 1 and the others 0. Averagings that overlapped would each take half of the same 1."""
     with hosts(topology.build("star", 5), equal=True, momentum=False, rate=8.0) as star:
         for worker in star.workers:
-            worker.vectors.become(torch.full((20_000,), float(worker.rank == 0)))
+            worker.vectors.reset_to(torch.full((20_000,), float(worker.rank == 0)))
         lowest = []
         star.step_until(lambda: lowest.append(float(star.workers[0].vectors.x.min())) or star.spread() < 1e-3)
         assert min(lowest) > 0
@@ -55,7 +55,7 @@ def test_lost_answers_are_taken_back(bits: int | None) -> None:
         (lower, higher) = pair.workers
         with lower.changed:
             assert lower.changed.wait_for(lambda: lower._streams()[0].is_open, 100)
-        higher.vectors.become(higher.vectors.x + 1)
+        higher.vectors.reset_to(higher.vectors.x + 1)
         before += 2
         cable.allow(down=0)
         while not lower.owed:
@@ -135,7 +135,7 @@ def test_other_links_go_on_beside_a_blocked_one() -> None:
         star.cables[0, 1].allow(up=2000)
         one, other = (star.workers[k].vectors.x for k in (0, 2))
         star.step_until(lambda: ((one - other).abs() < 1e-9).float().mean() > 0.1)
-        assert star.made(0, 1) == 0
+        assert star.allocate(0, 1) == 0
 
 
 def test_a_silent_link_is_given_up_and_comes_back() -> None:
@@ -181,7 +181,7 @@ def test_compression_sends_fewer_bytes_until_weights_are_replaced() -> None:
         cable = pair.cables[0, 1]
         draws = torch.Generator().manual_seed(1)
         pair.average(3)
-        assert cable.carried["up"] < 0.55 * 20_000 * (pair.made(0, 1) + 1) + 4000
+        assert cable.carried["up"] < 0.55 * 20_000 * (pair.allocate(0, 1) + 1) + 4000
         new = 100 * torch.randn(20_000, generator=draws, dtype=torch.float64)
         for worker in pair.workers:
             worker.vectors.parameters[0].copy_(new + 0.01 * torch.randn(20_000, generator=draws))
@@ -197,10 +197,10 @@ def test_nan_does_not_cross_a_link(bits: int | None) -> None:
     with hosts(PAIR, equal=True, bits=bits) as pair:
         healthy, ill = (worker.vectors for worker in pair.workers)
         before = healthy.x.clone()
-        ill.become(torch.full_like(before, math.nan))
+        ill.reset_to(torch.full_like(before, math.nan))
         pair.average(2)
         assert torch.equal(healthy.x, before)
-        ill.become(before + 1)
+        ill.reset_to(before + 1)
         pair.resume()
         pair.step_until(lambda: pair.spread() < 1e-3)
 

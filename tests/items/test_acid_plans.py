@@ -177,10 +177,10 @@ def test_added_values_go_to_the_table_with_their_labels(tmp_path, monkeypatch):
     tables = {
         'table_1,A²CiD²,"ring, n = 64"': "time_scales",
         "table_2,ring,χ₁ (n = 16)": "graph_constants",
-        'table_3,"AR-SGD, equal gradients",n = 4': "training_time",
-        "table_6,AR-SGD,virtual minutes": "larger_setting_statistics",
+        'table_3,"all-reduce, equal gradients",n = 4': "training_time",
+        "table_6,all-reduce,virtual minutes": "larger_setting_statistics",
         "table_2,A²CiD²,ring": "table_2",
-        "table_3,AR-SGD,n = 4": "table_3",
+        "table_3,all-reduce,n = 4": "table_3",
         'table_5,"A²CiD², 1 com/∇",n = 16': "table_5",
         'table_6,"A²CiD², exponential",minutes': "table_6",
     }

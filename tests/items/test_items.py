@@ -420,7 +420,7 @@ def test_the_whole_grid_of_learning_rates_is_shown(built: dict[str, Files], of: 
     ours = rows.query("row == 'A²CiD², c = 1/4' and learning_rate == 0.08")
     run = frames.select(strength=0.25, optim__lr=0.08)
     assert ours["average"].iloc[0] == pytest.approx(run.column("test_accuracy").iloc[0], rel=1e-4)
-    synchronous = rows[rows["row"] == "AR-SGD"]
+    synchronous = rows[rows["row"] == "all-reduce"]
     assert (synchronous["average"] == synchronous["workers"]).all()
 
 
@@ -490,7 +490,7 @@ def test_the_papers_items_survive_a_method_that_diverged(of, tmp_path, name):
 @pytest.mark.parametrize(
     ("name", "row", "column", "settings"),
     [
-        ("acid_table_4", "AR-SGD", "n = 4, ours", {"method": "allreduce", "workers": 4}),
+        ("acid_table_4", "all-reduce", "n = 4, ours", {"method": "allreduce", "workers": 4}),
         (
             "forward_gradient_noise",
             "global target, random guess, weights",

@@ -15,7 +15,7 @@ from unlocked.planning import published
 from unlocked.planning.plan import Plan
 from unlocked.workflow import rules
 
-GOOD = 'table_4,AR-SGD,n = 4,94.50,0.1,"a paper, Table 4",2024-05-01'
+GOOD = 'table_4,all-reduce,n = 4,94.50,0.1,"a paper, Table 4",2024-05-01'
 Write = Callable[..., None]
 
 
@@ -35,15 +35,15 @@ def test_the_files_of_the_project_can_be_read(paper: str) -> None:
 
 
 BAD = {
-    "without a source": ("table_4,AR-SGD,n = 4,94.5,0.1,  ,yes", ["94.5 has no source"]),
-    "of no item": ("table_44,AR-SGD,n = 4,94.5,0.1,p. 7,yes", ["table_44", "table_4"]),
-    "that is no number": ("table_4,AR-SGD,n = 4,high,0.1,p. 7,yes", ["high"]),
-    "that is empty": ("table_4,AR-SGD,n = 4,,0.1,p. 7,yes", ["float"]),
-    "with a bad deviation": ("table_4,AR-SGD,n = 4,94.5,small,p. 7,yes", ["small"]),
-    "nobody knows whether checked": ("table_4,AR-SGD,n = 4,94.5,0.1,p. 7,", ["isoformat"]),
-    "checked on no date": ("table_4,AR-SGD,n = 4,94.5,0.1,p. 7,2024-13-01", ["month"]),
-    "with a cell too few": ("table_4,AR-SGD,n = 4,94.5,0.1,p. 7", ["columns item,row"]),
-    "with a cell too many": ("table_4,AR-SGD,n = 4,94.5,0.1,p. 7,yes,really", ["columns item,row"]),
+    "without a source": ("table_4,all-reduce,n = 4,94.5,0.1,  ,yes", ["94.5 has no source"]),
+    "of no item": ("table_44,all-reduce,n = 4,94.5,0.1,p. 7,yes", ["table_44", "table_4"]),
+    "that is no number": ("table_4,all-reduce,n = 4,high,0.1,p. 7,yes", ["high"]),
+    "that is empty": ("table_4,all-reduce,n = 4,,0.1,p. 7,yes", ["float"]),
+    "with a bad deviation": ("table_4,all-reduce,n = 4,94.5,small,p. 7,yes", ["small"]),
+    "nobody knows whether checked": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7,", ["isoformat"]),
+    "checked on no date": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7,2024-13-01", ["month"]),
+    "with a cell too few": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7", ["columns item,row"]),
+    "with a cell too many": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7,yes,really", ["columns item,row"]),
 }
 
 
@@ -72,7 +72,7 @@ def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> No
         "Accuracies;;;;;;;",
         "Value;deviation;Item;row;column;source;checked;",
         ";;;;;;;",
-        '94,50;0,1;table_4;AR-SGD;n\N{NO-BREAK SPACE}= 4;"a paper, Table 4";2024-05-01;',
+        '94,50;0,1;table_4;all-reduce;n\N{NO-BREAK SPACE}= 4;"a paper, Table 4";2024-05-01;',
     ]
     for encoding, separator in (("utf-8-sig", ";"), ("utf-16", "\t")):
         text = "\r\n".join(lines).replace(";", separator)
@@ -101,7 +101,7 @@ def test_a_file_that_may_mean_two_things_is_refused(
 
 TABLE = Table(
     ("accuracy", "n = 4", "n = 16"),
-    (("AR-SGD", "90", "91"), ("A²CiD², ring", "92", "93")),
+    (("all-reduce", "90", "91"), ("A²CiD², ring", "92", "93")),
     (False, True, True),
     ("Ours.",),
 )
@@ -113,11 +113,11 @@ def test_published_values_stand_beside_ours(write: Write) -> None:
     A column without published values gets no extra column. Values that were not checked against their source, or that
     have no cell in the table at this scale, are only counted in a note.
     """
-    write("table_5,AR-SGD,n = 16,70,,p. 9,yes")
+    write("table_5,all-reduce,n = 16,70,,p. 9,yes")
     assert published.add_published(TABLE, published.select_user_values("acid", "table_4")) == TABLE
-    unchecked = "table_4,AR-SGD,n = 16,94.5,,p. 7,no"
-    absent = "table_4,AR-SGD,n = 64,94.1,,p. 7,yes"
-    write(GOOD, "table_5,AR-SGD,n = 16,70,,p. 9,yes", unchecked, absent)
+    unchecked = "table_4,all-reduce,n = 16,94.5,,p. 7,no"
+    absent = "table_4,all-reduce,n = 64,94.1,,p. 7,yes"
+    write(GOOD, "table_5,all-reduce,n = 16,70,,p. 9,yes", unchecked, absent)
     shown = published.add_published(TABLE, published.select_user_values("acid", "table_4"))
     assert shown.columns == ("accuracy", "n = 4", "n = 4, published", "n = 16")
     assert shown.numeric == (False, True, True, True)

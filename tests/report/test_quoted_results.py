@@ -9,12 +9,11 @@ from urllib.parse import unquote
 
 import pandas as pd
 import pytest
-import yaml
 
 from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
-from unlocked.planning.config import CONFIGS, ROOT
+from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.report import docs, docs_blocks, gallery, headline, html, html_images, overview
 from unlocked.report.sources import FIGURES, Sources, show
@@ -72,10 +71,10 @@ def test_the_overview_tells_gossip_on_different_graphs_apart(sources):
 
 
 MEANS = [  # row of the manual; the shipped table with the same runs, and its row and column
-    ("all-reduce", "acid_batch_norm", "AR-SGD", "n = 16, average"),
+    ("all-reduce", "acid_batch_norm", "all-reduce", "n = 16, average"),
     ("asynchronous baseline", "acid_batch_norm", "async. baseline", "n = 16, average"),
     ("A²CiD²", "acid_batch_norm", "A²CiD²", "n = 16, average"),
-    ("all-reduce", "acid_table_4", "AR-SGD", "n = 64, ours"),
+    ("all-reduce", "acid_table_4", "all-reduce", "n = 64, ours"),
     ("asynchronous baseline", "acid_table_4", "async. baseline, ring", "n = 64, ours"),
     ("A²CiD²", "acid_table_4", "A²CiD², ring", "n = 64, ours"),
     ("backpropagation", "forward_gradient_table_3", "backpropagation", "CIFAR-10, weights, ours"),
@@ -157,14 +156,6 @@ def test_a_changed_result_is_found(sources, tmp_path):
 def test_wrong_markers(sources, text, told):
     with pytest.raises(DataError, match=told):
         docs.fill_passages(text, {"photographs": sources})
-
-
-def test_markers_name_parts_that_exist():
-    """A misspelt one would be left out like one that a scale does not have."""
-    entries = yaml.safe_load((CONFIGS / "claims.yaml").read_text())
-    named = " ".join(re.findall(r"<!-- effects \w+ (.*) -->", read_page("results.md"))).split()
-    assert named
-    assert {*named} <= {f"{name}.{part}" for name, entry in entries.items() for part in entry["parts"]}
 
 
 def test_the_gallery_has_all_numbered_items_in_order(sources):

@@ -212,9 +212,9 @@ def test_a_published_value_redraws_its_table(built: Path, snakemake: Snakemake) 
     """Adding a published value causes only its table to be made again; without a source it gives a one-line error."""
     path = built / "configs" / "published" / "acid.csv"
     before = path.read_text()
-    with edited(path, before, f"{before}table_4,AR-SGD,n = 4,94.5,,a source,yes\n"):
+    with edited(path, before, f"{before}table_4,all-reduce,n = 4,94.5,,a source,yes\n"):
         assert waiting(snakemake("acid_figure_6", "acid_table_4", "-n")) == {"acid_table_4"}
-    with edited(path, before, f"{before}table_4,AR-SGD,n = 4,94.5,,,yes\n"):
+    with edited(path, before, f"{before}table_4,all-reduce,n = 4,94.5,,,yes\n"):
         last = snakemake("-n", fails=True).stderr.splitlines()[-1]
         assert "acid.csv, line 2: the value 94.5 has no source" in last
 

@@ -61,6 +61,7 @@ class _ModuleWithOldNames(ModuleType):
 def _accept_keywords(owner: object, name: str, keywords: dict[str, str]) -> None:
     """Let a function of a module or class also take the old names of its arguments."""
     import functools
+    import inspect
 
     function = getattr(owner, name)
 
@@ -68,6 +69,9 @@ def _accept_keywords(owner: object, name: str, keywords: dict[str, str]) -> None
     def call(*arguments: object, **options: object) -> object:
         return function(*arguments, **{keywords.get(key, key): value for key, value in options.items()})
 
+    signature = inspect.signature(function)
+    old = [inspect.Parameter(key, inspect.Parameter.KEYWORD_ONLY, default=...) for key in keywords]
+    vars(call)["__signature__"] = signature.replace(parameters=[*signature.parameters.values(), *old])
     setattr(owner, name, call)
 
 

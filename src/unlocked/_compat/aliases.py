@@ -161,31 +161,132 @@ NAMES: dict[str, dict[str, str]] = {
         "imported": "list_imports",
         "statements": "walk_statements",
     },
+    "forward_gradient.accumulate": {
+        "wrappers_made": "count_wrappers",
+    },
+    "forward_gradient.forward_mode": {
+        "MEANS": "MEAN_LOSSES",
+        "derivative": "compute_jvp",
+        "slopes": "directional_derivatives",
+    },
+    "forward_gradient.measures": {
+        "WHOLE": "ALL_BLOCKS",
+        "error": "measure_error",
+    },
+    "forward_gradient.passes": {
+        "chain": "compute_block_inputs",
+        "head": "run_head",
+        "hooked": "forward_hooks",
+        "intact": "check_inputs_intact",
+        "leaves": "find_leaves",
+        "spared": "copy_if_modified",
+    },
+    "forward_gradient.per_sample": {
+        "normalised": "normalise_inputs",
+        "places": "flatten_positions",
+    },
+    "forward_gradient.projection": {
+        "combined": "weighted_sum",
+        "widened": "upcast",
+    },
+    "forward_gradient.recording": {
+        "opened": "list_traced_modules",
+    },
+    "forward_gradient.repeated": {
+        "followed": "forward_mode_context",
+    },
+    "forward_gradient.spaces": {
+        "of": "select_space",
+    },
+    "forward_gradient.stretches": {
+        "divided": "divide_at_cuts",
+    },
+    "forward_gradient.targets": {
+        "shown": "list_common_checks",
+    },
     "forward_gradient.tracing": {
         "Tracer": "_compat.plain_tracing.Tracer",
         "Whole": "forward_gradient.recording.Whole",
         "part": "_compat.plain_tracing.part",
         "traced": "_compat.plain_tracing.traced",
     },
+    "gossip.compression": {
+        "follow_": "move_base_",
+    },
     "gossip.distributed.async_gossip": {
+        "check": "check_state",
         "kept_buffers": "_compat.removed.kept_buffers",
     },
     "gossip.distributed.averaging": {
+        "FADING": "COUNT_DECAY",
         "GO": "_compat.removed.GO",
+        "LATEST": "MAX_RETRY_SECONDS",
+        "SOONEST": "MIN_RETRY_SECONDS",
+        "TELLING": "DROPS_FOR_WARNING",
+    },
+    "gossip.distributed.buffers": {
+        "persistent": "list_persistent",
+        "raw": "as_bytes",
+        "untrained": "list_untrained",
     },
     "gossip.distributed.exchange": {
         "bytes_of": "_compat.removed.bytes_of",
     },
+    "gossip.distributed.ledger": {
+        "FEWEST": "MIN_CHUNK",
+        "MOST": "MAX_CHUNK",
+        "wide": "to_float_array",
+    },
     "gossip.distributed.parameters": {
+        "ANEW": "REPLACEMENT_FRACTION",
+        "APART": "ERA_SECONDS",
+        "LONG": "FUSED_LENGTH",
         "Worker": "ModelVectors",
+        "frozen": "list_frozen",
+        "local": "local_shard",
+        "optimised": "list_optimised",
+        "real": "as_real",
+        "trained": "list_trained",
     },
     "gossip.distributed.server": {
-        "Mean": "_compat.removed.Mean",
         "CACHED": "_compat.removed.CACHED",
+        "FAREWELL": "SHUTDOWN_GRACE",
+        "Mean": "_compat.removed.Mean",
+        "PATIENCE": "CONNECT_TIMEOUT",
+        "WORDS": "_compat.removed.MESSAGE_TYPES",
+    },
+    "gossip.distributed.start": {
+        "about": "describe_model",
+        "gathered": "all_gather",
+        "network": "build_network",
+        "of_own": "build_custom_graph",
+        "part_of": "rank_within",
+        "plain": "serialise_graph",
+    },
+    "gossip.distributed.steps": {
+        "module_of": "unwrap_model",
+        "with_hooks": "unwrap_optimizer",
+        "wrappers": "find_ddp_wrappers",
+    },
+    "gossip.distributed.streams": {
+        "LOOKS": "POLLS_PER_TIMEOUT",
+        "NARROWEST": "MIN_WINDOW",
+    },
+    "gossip.distributed.vectors": {
+        "parts": "split_for_cache",
     },
     "gossip.distributed.wire": {
+        "GONE": "CONNECTION_ERRORS",
         "exactly": "recv_exact",
         "introduced": "handshake",
+    },
+    "gossip.stationary": {
+        "coupled": "solve_moments",
+    },
+    "gossip.virtual": {
+        "Compressed": "CompressedEngine",
+        "Own": "CustomLoss",
+        "achieved": "achievable_rate",
     },
     "gossip.workers": {
         "Source": "GradientSource",
@@ -495,12 +596,38 @@ NAMES: dict[str, dict[str, str]] = {
 
 # By today's module and class: members that it had under another name.
 MEMBERS: dict[str, dict[str, dict[str, str]]] = {
-    "gossip.distributed.parameters": {"ModelVectors": {"led_by": "set_outer_optimizer"}},
+    "forward_gradient.passes": {"BlockPass": {"pull": "backpropagate"}},
+    "forward_gradient.targets": {"Target": {"made": "compute"}},
+    "gossip.distributed.averaging": {"Averaging": {"beside": "cuda_stream_context"}},
+    "gossip.distributed.exchange": {"Memory": {"made": "allocate"}},
+    "gossip.distributed.parameters": {
+        "ModelVectors": {
+            "led_by": "set_outer_optimizer",
+            "show": "copy_to_model",
+            "become": "reset_to",
+            "take": "apply_model_delta",
+            "go_on": "defer_step",
+            "touched": "is_edited",
+            "moved": "has_moved",
+            "ahead": "model_delta",
+        },
+        "Watch": {"grown": "find_new_parameters"},
+    },
+    "gossip.distributed.streams": {"Owner": {"beside": "cuda_stream_context"}},
     "papers.run": {"Run": {"of_data_there": "with_local_data"}},
     "training.checkpoint": {"Checkpoint": {"fits": "is_compatible", "look": "save_if_due"}},
 }
 
 # By today's module, and function or method: other names that its arguments had.
 KEYWORDS: dict[str, dict[str, dict[str, str]]] = {
+    "forward_gradient.forward_mode": {"per_sample_losses": {"scores": "logits"}},
+    "forward_gradient.heads": {
+        "cnn": {"given": "shapes"},
+        "linear": {"given": "shapes"},
+        "mlp": {"given": "shapes"},
+        "predsim": {"given": "shapes"},
+    },
+    "gossip.disagreement": {"variance": {"scores": "logits"}},
+    "gossip.distributed.async_gossip": {"AsyncGossip.step": {"make": "step_fn"}},
     "gossip.distributed.start": {"Guest.agree": {"_model": "model"}},
 }

@@ -6,6 +6,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+MESSAGE_TYPES = ("timed", "share", "ask", "ping", "withdraw", "leave", "place", "about", "join")
 GO = b"g"
 CACHED = 2**16
 WORKERS = ", n = "

@@ -241,7 +241,7 @@ def parts(
     def find() -> dict[str, str]:
         return {label: one.digest for label, one in here().behind_run(entries, named, without, classes).items()}
 
-    question = digest(json.dumps([entries, named and sorted(named), sorted(without), classes]))
+    question = digest(json.dumps([entries, None if named is None else sorted(named), sorted(without), classes]))
     return to_earliest(answers().get(f"parts {question}", find))
 
 

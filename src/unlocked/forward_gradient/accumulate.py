@@ -27,8 +27,8 @@ def with_gradients(loss: Tensor, gradients: Mapping[Tensor, Tensor | None]) -> T
     # Of these, only those with hooks are left out, because hooks expect a gradient.
     hooked = {p for p in gradients if p._backward_hooks or p._post_accumulate_grad_hooks}
     given = {p: gradient for p, gradient in gradients.items() if gradient is not None or p not in hooked}
-    found: Tensor = _WithGradients.apply(loss, [*given.values()], *given)
-    return found
+    carrier: Tensor = _WithGradients.apply(loss, [*given.values()], *given)
+    return carrier
 
 
 class _WithGradients(Function):
@@ -67,8 +67,8 @@ def without_hooks(parameters: Iterable[Tensor]) -> Iterator[None]:
     try:
         yield
     finally:
-        for parameter, own in hooks:
-            parameter._backward_hooks = own
+        for parameter, its_hooks in hooks:
+            parameter._backward_hooks = its_hooks
 
 
 _made = 0
@@ -80,16 +80,16 @@ def _count(module: Module, _: str, __: Module | None) -> None:
 
 
 @functools.cache
-def _counted() -> None:
+def _start_counting() -> None:
     """Begin to count DistributedDataParallel wrappers: each registers the module that it wraps."""
     register_module_module_registration_hook(_count)
 
 
-def wrappers_made() -> int:
+def count_wrappers() -> int:
     """Return a number that has changed if a DistributedDataParallel was made since the last call; 0 in one process."""
     if not (distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1):
         return 0
-    _counted()
+    _start_counting()
     return _made + 1
 
 
@@ -100,6 +100,6 @@ def is_averaged(parameters: Iterable[Tensor]) -> bool:
     """
     if not (distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1):
         return False
-    own = {*parameters}
+    known = {*parameters}
     wrappers = (one for one in gc.get_objects() if issubclass(type(one), DistributedDataParallel))
-    return any(not own.isdisjoint(wrapper.parameters()) for wrapper in wrappers)
+    return any(not known.isdisjoint(wrapper.parameters()) for wrapper in wrappers)

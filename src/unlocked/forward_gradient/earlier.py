@@ -26,7 +26,7 @@ def estimate(
 
     Args:
         blocks: K modules in a chain. Each takes one tensor and returns one tensor.
-        auxiliaries: K modules. The k-th computes scores from the output of block k; the last one is the classifier.
+        auxiliaries: K modules. The k-th computes logits from the output of block k; the last one is the classifier.
         inputs: The batch, (N, ...).
         labels: The labels of the batch, as the loss expects them.
         method: The estimator. If None, it is built from the keywords `target`, `guess`, `space` and so on; its

@@ -2,7 +2,7 @@
 
 Each block is processed in four steps:
 
-1. `_turn` finds the target T, a gradient at the block's outputs, and converts it into vectors of the space.
+1. `_process_block` finds the target T, a gradient at the block's outputs, and converts it into vectors of the space.
 2. `_guess` makes the guess G, in the same space.
 3. `_coefficient` computes the coefficient c, i.e. how much of G to take.
 4. `_estimate` converts c G into gradients of the block's parameters.
@@ -94,7 +94,7 @@ def estimate(
 
     Args:
         blocks: K modules in a chain. Each takes one tensor and returns one tensor.
-        auxiliaries: K modules. The k-th computes scores (N, ...) from the output of block k; the last one is the
+        auxiliaries: K modules. The k-th computes logits (N, ...) from the output of block k; the last one is the
             classifier of the whole net. For a redrawn guess such as `ntk`, the caller re-initialises them before every
             call, with `guesses.redraw_`.
         inputs: The batch, (N, ...).
@@ -104,7 +104,7 @@ def estimate(
             tensor, in the order of `named_parameters`; this for every tangent of the first block, then of the second,
             up to the last but one. By default, noise has the method's distribution.
         generator: The random generator of the default noise. None: torch's global generator.
-        loss: A function of (scores, labels) that returns the mean over the batch.
+        loss: A function of (logits, labels) that returns the mean over the batch.
         guess_auxiliaries: K separate nets for a guess from untrained nets (`ntk`, `fixed_ntk`). By default, the guess
             comes from `auxiliaries`.
         measure: Fill `Estimate.measures`. This needs the mode `projection` and takes a second backward pass.
@@ -172,7 +172,7 @@ class _Estimation:
 
     def __post_init__(self) -> None:
         method = self.method
-        self.space = spaces.of(method)
+        self.space = spaces.select_space(method)
         self.last = len(self.blocks) - 1
         compared = self.measure and method.trains_blocks
         self.is_exact = not (method.is_projected or compared)  # parameters get the target itself, not a projection
@@ -212,7 +212,7 @@ class _Estimation:
         if self.method.mode != "forward_mode":
             return nullcontext()
         is_whole = self.method.of_target.loss == "net"
-        return repeated.followed(self.blocks, self.auxiliaries, self.inputs, rehearse=is_whole)
+        return repeated.forward_mode_context(self.blocks, self.auxiliaries, self.inputs, rehearse=is_whole)
 
     def run(self, notes: tuple[str, ...]) -> Estimate:
         features = self.inputs
@@ -224,18 +224,18 @@ class _Estimation:
             if not self.is_chained:
                 self._with_heads(chain)
                 if len(chain) > self.method.of_target.uses_next:
-                    self._turn(chain.pop(0), None)
+                    self._process_block(chain.pop(0), None)
         del features
         while chain:
             if self.is_chained:
                 self._with_heads(chain)
-            arriving = self._turn(chain.pop(), arriving)
+            arriving = self._process_block(chain.pop(), arriving)
         while self.waiting:
             self._estimate(self.waiting.pop())
-        losses, correct = _stacked(self.heads)
-        of_probes = _stacked(self.probed) if self.probed else ()
+        losses, correct = _stack_losses(self.heads)
+        of_probes = _stack_losses(self.probed) if self.probed else ()
         truth = {name: gradient for name, gradient in self.truth.items() if name in self.gradients}
-        self.measured |= measures.error(measures.WHOLE, self.gradients, truth)
+        self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, truth)
         return Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *of_probes)
 
     def _forward(self, index: int, inputs: Tensor) -> BlockPass:
@@ -251,7 +251,7 @@ class _Estimation:
                 record_calls=self.space.needs_calls and not (self.is_exact or is_last),
             )
 
-    def _turn(self, step: BlockPass, arriving: Tensor | None) -> Tensor | None:
+    def _process_block(self, step: BlockPass, arriving: Tensor | None) -> Tensor | None:
         """Process one block: find its target, and make its estimate or postpone it.
 
         `arriving` is the gradient of the net's loss at the block's outputs; it is None for the last block, where it is
@@ -280,7 +280,7 @@ class _Estimation:
             else:
                 self._estimate(step)
         if step.whole is not None and step.upstream is None:
-            step.pull(step.whole)
+            step.backpropagate(step.whole)
         return step.upstream
 
     def _target(self, step: BlockPass) -> Tensor:
@@ -291,8 +291,8 @@ class _Estimation:
             return _or_zeros(step.own, step)
         given = ((step.whole, target.uses_net), (step.own, target.uses_heads), (step.of_next, target.uses_next))
         step.is_cut_off = all(gradient is None for gradient, is_used in given if is_used)
-        made = target.made(*(_or_zeros(gradient, step) if is_used else gradient for gradient, is_used in given))
-        return _fitting("target", self.method, made, step)
+        computed = target.compute(*(_or_zeros(gradient, step) if is_used else gradient for gradient, is_used in given))
+        return _check_like_outputs("target", self.method, computed, step)
 
     def _with_heads(self, chain: Sequence[BlockPass]) -> None:
         """Compute the auxiliary losses of the last block in `chain`, and store the gradients that the method uses."""
@@ -304,27 +304,29 @@ class _Estimation:
         guessing = method.of_guess.source == "head" and not is_last
         other = self.guess_auxiliaries[index] if guessing and self.guess_auxiliaries is not None else None
         used = method.of_target.trains_heads or is_last or (guessing and other is None)
-        own = passes.head(
+        head_pass = passes.run_head(
             self.auxiliaries[index],
             *batch,
             gradient=used,
             train=method.trains_auxiliaries or is_last,
             update=self.update and used,
         )
-        self.heads[index] = replace(own, output_gradient=None)  # which is freed with the block
-        step.own = own.output_gradient
-        self._keep(f"auxiliaries.{index}", own.gradients)
+        self.heads[index] = replace(head_pass, output_gradient=None)  # which is freed with the block
+        step.own = head_pass.output_gradient
+        self._keep(f"auxiliaries.{index}", head_pass.gradients)
         if is_last:
-            self._keep("loss", own.of_loss)
+            self._keep("loss", head_pass.of_loss)
         if other is None:
-            step.from_head = own.output_gradient
+            step.from_head = head_pass.output_gradient
         else:
-            step.from_head = passes.head(other, *batch, gradient=True, train=False, update=self.update).output_gradient
+            step.from_head = passes.run_head(
+                other, *batch, gradient=True, train=False, update=self.update
+            ).output_gradient
         if self.hands_back and step.inputs.requires_grad and step.own is not None:
-            [chain[-2].of_next] = step.pull(step.own, [step.inputs])
+            [chain[-2].of_next] = step.backpropagate(step.own, [step.inputs])
         if index < len(self.probes):
             with torch.random.fork_rng([step.outputs.device] if step.outputs.is_cuda else []):
-                probed = passes.head(self.probes[index], *batch, gradient=False, train=True, update=self.update)
+                probed = passes.run_head(self.probes[index], *batch, gradient=False, train=True, update=self.update)
             self.probed[index] = probed
             self._keep(f"probes.{index}", probed.gradients)
 
@@ -333,9 +335,9 @@ class _Estimation:
         for _ in range(self.method.tangents):
             guess = self._guess(step)
             if self.method.span:
-                yield {name: self._on_span(step, one) for name, one in guess}
+                yield {name: self._on_span(step, piece) for name, piece in guess}
             elif not self.method.per_block:
-                yield from ({name: one} for name, one in guess)
+                yield from ({name: piece} for name, piece in guess)
             elif together := dict(guess):  # empty if the block has no trainable parameters
                 yield together
 
@@ -347,8 +349,8 @@ class _Estimation:
             shapes = self.space.shapes(step).items()
             drawn = ((name, self.draw(shape, outputs.dtype, outputs.device)) for name, shape in shapes)
             return ((name, _check_shape("guess", guess.name, guess.function(z), z.shape)) for name, z in drawn)
-        made = guess.function(_or_zeros(step.from_head, step) if guess.source == "head" else step.target)
-        cotangent = _fitting("guess", self.method, made, step)
+        computed = guess.function(_or_zeros(step.from_head, step) if guess.source == "head" else step.target)
+        cotangent = _check_like_outputs("guess", self.method, computed, step)
         if cotangent is step.target:
             return step.vectors.items()
         return self.space.read(step, cotangent).items()
@@ -357,7 +359,9 @@ class _Estimation:
         """Return the projection of every sample's target on the span of the batch's guesses."""
         if self.method.mode == "projection":
             return span.project(step.vectors["output"], guess, self.method.span_cutoff)
-        return span.project(lambda direction: self._slopes(step, {"output": direction}), guess, self.method.span_cutoff)
+        return span.project(
+            lambda direction: self._directional_derivatives(step, {"output": direction}), guess, self.method.span_cutoff
+        )
 
     def _estimate(self, step: BlockPass) -> None:
         """Make the estimate of one block: the mean over its guesses."""
@@ -381,7 +385,7 @@ class _Estimation:
             self.coefficients[f"{place}.{name}"] = torch.stack(several) if tangents > 1 else several[0]
         if self.measure:
             truth = {name: self.truth[f"{place}.{name}"] for name in gradients if f"{place}.{name}" in self.truth}
-            self.measured |= alignment.measures(step.index) | measures.error(step.index, gradients, truth)
+            self.measured |= alignment.measures(step.index) | measures.measure_error(step.index, gradients, truth)
 
     def _coefficient(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return the coefficient that these guesses share."""
@@ -395,13 +399,13 @@ class _Estimation:
         products = [functools.reduce(operator.add, parts) for parts in zip(*each, strict=True)]
         if is_formed:
             return coefficient(*products)
-        return coefficient(self._slopes(step, guesses), *products)
+        return coefficient(self._directional_derivatives(step, guesses), *products)
 
-    def _slopes(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
+    def _directional_derivatives(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return <T, G> by forward mode."""
         end = {"head": step.index, "next": step.index + 1, "net": self.last}[str(self.method.of_target.loss)]
         tail = [*self.blocks[step.index + 1 : end + 1], self.auxiliaries[end]]
-        return forward_mode.slopes(step, tail, self.labels, self.space, guesses, loss=self.loss)
+        return forward_mode.directional_derivatives(step, tail, self.labels, self.space, guesses, loss=self.loss)
 
     def _keep(self, place: str, gradients: Tensors) -> None:
         self.gradients |= {f"{place}.{name}": gradient for name, gradient in gradients.items()}
@@ -411,13 +415,13 @@ def _or_zeros(gradient: Tensor | None, step: BlockPass) -> Tensor:
     return torch.zeros_like(step.outputs) if gradient is None else gradient
 
 
-def _stacked(heads: dict[int, HeadPass]) -> tuple[Tensor, Tensor]:
+def _stack_losses(heads: dict[int, HeadPass]) -> tuple[Tensor, Tensor]:
     """Return the losses and the numbers of correct predictions, in the order of the blocks."""
     ordered = [heads[index] for index in sorted(heads)]
-    return torch.stack([one.loss for one in ordered]), torch.stack([one.correct for one in ordered])
+    return torch.stack([head.loss for head in ordered]), torch.stack([head.correct for head in ordered])
 
 
-def _fitting(kind: str, method: Method, made: Tensor, step: BlockPass) -> Tensor:
+def _check_like_outputs(kind: str, method: Method, made: Tensor, step: BlockPass) -> Tensor:
     """Return what the function of a `target` or `guess` has made. Raise `SettingError` if it is no gradient."""
     shape = step.outputs.shape
     fits = isinstance(made, Tensor) and made.dim() == len(shape)

@@ -33,28 +33,28 @@ from unlocked.vision.predsim import Predsim
 vmap = partial(torch.func.vmap, randomness="same")  # dropout has one mask for all tangents
 CHUNK = 8  # tangents that are computed at once; each needs its own copy of the activations
 # Losses that are known to be means over samples, and can be split into the samples' shares. Custom losses may not be.
-MEANS = (functional.cross_entropy, functional.mse_loss, functional.l1_loss, functional.smooth_l1_loss)
+MEAN_LOSSES = (functional.cross_entropy, functional.mse_loss, functional.l1_loss, functional.smooth_l1_loss)
 IGNORED = -100  # the label that torch's cross-entropy ignores
 
 
-def derivative(function: Callable[[Tensor], Tensor], at: Tensor, along: Tensor) -> Tensor:
+def compute_jvp(function: Callable[[Tensor], Tensor], at: Tensor, along: Tensor) -> Tensor:
     """Return the Jacobian of `function` at the point `at`, times the direction `along`."""
     with FewPasses():
         slope: Tensor = jvp(function, (at,), (along,))[1]
     return slope
 
 
-def per_sample_losses(loss: Loss, scores: Tensor, labels: Any) -> Tensor:
-    """Return every sample's share of the loss, (N,), or the loss itself, (), if it is not one of `MEANS`."""
-    if loss not in MEANS:
-        return loss(scores, labels)
-    each: Tensor = loss(scores, labels, reduction="none")
+def per_sample_losses(loss: Loss, logits: Tensor, labels: Any) -> Tensor:
+    """Return every sample's share of the loss, (N,), or the loss itself, (), if it is not one of `MEAN_LOSSES`."""
+    if loss not in MEAN_LOSSES:
+        return loss(logits, labels)
+    each: Tensor = loss(logits, labels, reduction="none")
     classes = loss is functional.cross_entropy and not labels.is_floating_point()
     counted = (labels != IGNORED).sum().clamp_min(1) if classes else each.numel()
     return each.reshape(len(labels), -1).sum(1) / counted
 
 
-def slopes(
+def directional_derivatives(
     step: BlockPass,
     tail: Sequence[nn.Module],
     labels: Any,
@@ -68,12 +68,12 @@ def slopes(
 
     Args:
         step: The forward pass of the block.
-        tail: Modules that map the block's outputs to scores: the later blocks and the classifier for the net's loss,
+        tail: Modules that map the block's outputs to logits: the later blocks and the classifier for the net's loss,
             the auxiliary net for the block's own loss, or the next block and its auxiliary net.
         labels: The labels, (N, ...).
         space: The space of the guesses.
         guesses: The guesses for one or more tensors of the space, keyed by name.
-        loss: A function of (scores, labels) that returns the mean over the batch.
+        loss: A function of (logits, labels) that returns the mean over the batch.
         one_pass: Whether to use a single Jacobian-vector product for all samples, or one per sample. None: a single one
             where that is correct.
 
@@ -84,7 +84,7 @@ def slopes(
     _refuse_backward_hooks(modules)
     compares_samples = isinstance(tail[-1], Predsim)
     if one_pass is None:
-        one_pass = loss in MEANS and not compares_samples and not any(map(uses_batch_statistics, modules))
+        one_pass = loss in MEAN_LOSSES and not compares_samples and not any(map(uses_batch_statistics, modules))
     with torch.no_grad(), frozen_statistics(*modules):
         outputs = space.moving(step, guesses)
 
@@ -100,7 +100,7 @@ def slopes(
         zeros = step.outputs.new_zeros(len(step.inputs) if space.per_sample else ())
 
         def along(direction: Tensor) -> Tensor:
-            return derivative(losses, zeros, direction)
+            return compute_jvp(losses, zeros, direction)
 
         ones = torch.ones_like(zeros)
         if space.per_sample and not one_pass:

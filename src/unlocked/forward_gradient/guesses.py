@@ -1,4 +1,4 @@
-"""Guesses: the directions onto which the target is projected.
+"""Guesses: the directions onto which the target is projected (section 3.1 of the paper).
 
 - `random`: new noise at every step (Baydin et al. 2022 in the weights, Ren et al. 2022 in the activities).
 - `local`: the gradient of the block's own auxiliary loss.
@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from unlocked.errors import choose
-from unlocked.forward_gradient.targets import _with_look, shown
+from unlocked.forward_gradient.targets import _with_look, list_common_checks
 from unlocked.registry import check
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ DISTRIBUTIONS = ("gaussian", "rademacher")  # of noise; both have zero mean and 
 
 
 def same(given: Tensor) -> Tensor:
-    """Return the argument unchanged."""
+    """Return what is `given`, unchanged."""
     return given
 
 
@@ -87,7 +87,7 @@ def register(guess: Guess) -> None:
         "guess",
         guess.name,
         SHIPPED or GUESSES,
-        *shown(guess),
+        *list_common_checks(guess),
         (source not in SOURCES, f"needs as source one of {', '.join(SOURCES)}, not {source!r}"),
         (source != "head" and has_nets, f"comes from {source}: it has no auxiliary nets to train or redraw"),
         (guess.trains_heads and guess.redrawn, "cannot both train its auxiliary nets and redraw them"),

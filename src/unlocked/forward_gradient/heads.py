@@ -9,7 +9,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
-from unlocked.forward_gradient.passes import chain
+from unlocked.forward_gradient.passes import compute_block_inputs
 from unlocked.vision import auxiliary
 from unlocked.vision.models import dense
 from unlocked.vision.predsim import Predsim, Spread, for_maps
@@ -40,41 +40,45 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor) -> list[torch.Size]:
         SettingError: If a block does not return one tensor.
     """
     known = [(module, {**module._buffers}) for block in blocks for module in block.modules()]
-    tensors = [own for _, buffers in known for own in buffers.values() if own is not None]
-    values = [(own, own._version, own.clone()) for own in tensors if not (is_lazy(own) or own.is_inference())]
+    tensors = [tensor for _, buffers in known for tensor in buffers.values() if tensor is not None]
+    values = [
+        (tensor, tensor._version, tensor.clone())
+        for tensor in tensors
+        if not (is_lazy(tensor) or tensor.is_inference())
+    ]
     lazy = [module for module, buffers in known if is_lazy(buffers.get("running_mean"))]
     with torch.random.fork_rng([inputs.device] if inputs.is_cuda else []):
-        found = [features.shape[1:] for features in chain(blocks, inputs)[1:]]
+        sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
     for module, buffers in known:
         module._buffers.update(buffers)
-    for own, version, value in values:
-        if own._version != version:
-            own.copy_(value)
+    for tensor, version, value in values:
+        if tensor._version != version:
+            tensor.copy_(value)
     for module in lazy:
         module.reset_running_stats()
-    return found
+    return sample_shapes
 
 
-def linear(given: Sequence[Shape], classes: int) -> list[nn.Module]:
+def linear(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
     """Create auxiliary nets with a single linear layer, after normalisation and pooling.
 
     Maps are pooled to 2×2, and tokens are averaged. For outputs of shape (features,), there is only the linear layer.
 
     Args:
-        given: The shapes of the blocks' outputs, from `shapes`.
+        shapes: The shapes of the blocks' outputs, from `shapes`.
         classes: The number of classes.
 
     Returns:
         One auxiliary net per shape.
     """
-    return [_head("linear", shape, classes) for shape in given]
+    return [_head("linear", shape, classes) for shape in shapes]
 
 
-def cnn(given: Sequence[Shape], classes: int, hidden: int = 32) -> list[nn.Module]:
+def cnn(shapes: Sequence[Shape], classes: int, hidden: int = 32) -> list[nn.Module]:
     """Create the paper's convolutional auxiliary nets, for outputs of shape (channels, height, width).
 
     Args:
-        given: The shapes of the blocks' outputs, from `shapes`.
+        shapes: The shapes of the blocks' outputs, from `shapes`.
         classes: The number of classes.
         hidden: The number of channels in each net.
 
@@ -84,40 +88,40 @@ def cnn(given: Sequence[Shape], classes: int, hidden: int = 32) -> list[nn.Modul
     Raises:
         SettingError: If a shape is not (channels, height, width).
     """
-    return [_head("cnn", shape, classes, hidden) for shape in given]
+    return [_head("cnn", shape, classes, hidden) for shape in shapes]
 
 
-def mlp(given: Sequence[Shape], classes: int, hidden: int = 1024) -> list[nn.Module]:
+def mlp(shapes: Sequence[Shape], classes: int, hidden: int = 1024) -> list[nn.Module]:
     """Create auxiliary nets with three hidden layers and ReLU, and a linear layer.
 
     Maps are pooled to 2×2 first. Tokens are normalised and averaged.
 
     Args:
-        given: The shapes of the blocks' outputs, from `shapes`.
+        shapes: The shapes of the blocks' outputs, from `shapes`.
         classes: The number of classes.
         hidden: The number of units in each hidden layer.
 
     Returns:
         One auxiliary net per shape.
     """
-    return [_head("mlp", shape, classes, hidden) for shape in given]
+    return [_head("mlp", shape, classes, hidden) for shape in shapes]
 
 
-def predsim(given: Sequence[Shape], classes: int) -> list[nn.Module]:
+def predsim(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
     """Create auxiliary nets whose loss is "predsim" (Nøkland and Eidnes 2019).
 
-    It is 0.01 times the loss of a linear layer's scores, plus 0.99 times the mean squared error between the similarity
+    It is 0.01 times the loss of a linear layer's logits, plus 0.99 times the mean squared error between the similarity
     matrices of the batch's outputs and of its labels. The labels must be classes (N,) or probabilities (N, classes).
     Before they are compared, maps pass through a 3×3 convolution, and tokens and features through a linear layer.
 
     Args:
-        given: The shapes of the blocks' outputs, from `shapes`.
+        shapes: The shapes of the blocks' outputs, from `shapes`.
         classes: The number of classes.
 
     Returns:
         One auxiliary net per shape.
     """
-    return [_predsim(shape, classes) for shape in given]
+    return [_predsim(shape, classes) for shape in shapes]
 
 
 def _predsim(shape: Shape, classes: int) -> nn.Module:

@@ -10,19 +10,19 @@ from collections.abc import Mapping
 import torch
 from torch import Tensor
 
-from unlocked.forward_gradient.projection import widened
+from unlocked.forward_gradient.projection import upcast
 from unlocked.forward_gradient.spaces import Space, Vector
 
 Measures = dict[tuple[str, int], float]
-WHOLE = -1  # the block index that stands for all estimated blocks together
+ALL_BLOCKS = -1  # the block index that stands for all estimated blocks together
 QUANTILES = (0.1, 0.5, 0.9)
 
 
 def compare(target: Tensor, guess: Tensor) -> dict[str, Tensor]:
     """Compare two tensors of the same shape (N, ...) row by row. Returns the measures of `from_products`, (N,) each."""
-    target = widened(target.flatten(1))
-    guess = widened(guess.flatten(1))
-    squares = [(one * one).sum(1) for one in (target, guess, target - guess)]
+    target = upcast(target.flatten(1))
+    guess = upcast(guess.flatten(1))
+    squares = [(tensor * tensor).sum(1) for tensor in (target, guess, target - guess)]
     return from_products((target * guess).sum(1), *squares)
 
 
@@ -71,10 +71,12 @@ class Alignment:
         """Add target and guess of one tensor, and the coefficient computed from them."""
         product, square = self.space.inner(guess, [target, guess])
         [length] = self.space.inner(target, [target])
-        self.rows[name] = widened(_products(product, length, square))
-        self.coefficients[name] = widened(coefficient)
+        self.rows[name] = upcast(_products(product, length, square))
+        self.coefficients[name] = upcast(coefficient)
         if self.space.per_sample:
-            left, right = (widened(self.space.summed(one, torch.ones_like(coefficient))) for one in (target, guess))
+            left, right = (
+                upcast(self.space.summed(tensor, torch.ones_like(coefficient))) for tensor in (target, guess)
+            )
             self.sums[name] = _products((left * right).sum(), (left * left).sum(), (right * right).sum())
 
     def measures(self, block: int) -> Measures:
@@ -82,23 +84,23 @@ class Alignment:
         if not self.rows:
             return {}
         each = {name: from_products(*products) for name, products in self.rows.items()}
-        found = {metric: values.nanmean() for metric, values in from_products(*sum(self.rows.values())).items()}
+        metrics = {metric: values.nanmean() for metric, values in from_products(*sum(self.rows.values())).items()}
         for name, compared in each.items() if len(each) > 1 else ():
-            found |= {f"{metric}/{name}": compared[metric].nanmean() for metric in ("cosine", "norm_ratio")}
-            found[f"coefficient/{name}"] = self.coefficients[name].mean()
+            metrics |= {f"{metric}/{name}": compared[metric].nanmean() for metric in ("cosine", "norm_ratio")}
+            metrics[f"coefficient/{name}"] = self.coefficients[name].mean()
         if self.sums:
             summed = from_products(*sum(self.sums.values()))
-            found |= {f"summed_{metric}": values.squeeze() for metric, values in summed.items()}
+            metrics |= {f"summed_{metric}": values.squeeze() for metric, values in summed.items()}
         every = torch.cat([value.flatten() for value in self.coefficients.values()])
-        found["coefficient"] = every.mean()
+        metrics["coefficient"] = every.mean()
         ratios = torch.cat([compared["norm_ratio"] for compared in each.values()])
         for metric, values in (("coefficient", every), ("norm_ratio", ratios)):
-            found |= {f"{metric}_q{round(100 * q)}": values.nanquantile(q) for q in QUANTILES}
-        return _floats(found, block)
+            metrics |= {f"{metric}_q{round(100 * q)}": values.nanquantile(q) for q in QUANTILES}
+        return _floats(metrics, block)
 
 
-def error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[str, Tensor]) -> Measures:
-    """Compare the estimated parameter gradients of one block, or of several if `block` is `WHOLE`, with the true ones.
+def measure_error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[str, Tensor]) -> Measures:
+    """Compare the estimated parameter gradients of one block, or of `ALL_BLOCKS`, with the true ones.
 
     The metrics are `estimate_cosine`, `estimate_relative_error` (‖estimate - gradient‖ / ‖gradient‖) and
     `estimate_norm_ratio`, for all parameters joined. For a single block there is also the cosine for each parameter, as
@@ -110,15 +112,15 @@ def error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[str, Ten
         torch.cat([side[name].to_dense().flatten() for name in gradient]).unsqueeze(0) for side in (gradient, estimate)
     ]
     compared = compare(*joined)
-    found = {
+    metrics = {
         "estimate_cosine": compared["cosine"],
         "estimate_relative_error": compared["relative_distance"],
         "estimate_norm_ratio": compared["norm_ratio"],
     }
-    for name in gradient if block != WHOLE else ():
+    for name in gradient if block != ALL_BLOCKS else ():
         one = compare(*(side[name].to_dense().reshape(1, -1) for side in (gradient, estimate)))
-        found[f"estimate_cosine/{name}"] = one["cosine"]
-    return _floats(found, block)
+        metrics[f"estimate_cosine/{name}"] = one["cosine"]
+    return _floats(metrics, block)
 
 
 def _products(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:

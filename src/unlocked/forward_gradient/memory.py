@@ -45,7 +45,7 @@ class _Account(TorchDispatchMode):
 def peak_bytes(compute: Callable[[], object], device: str = "cpu") -> int:
     """Return the peak memory of `compute` in bytes, without tensors that existed before.
 
-    On a CPU this counts the storages of tensors; on a GPU, the memory that torch allocates.
+    If `device` is a CPU, this counts the storages of tensors; on a GPU, the memory that torch allocates.
     """
     if not device.startswith("cuda"):
         with _Account() as account:

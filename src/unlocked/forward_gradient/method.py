@@ -20,12 +20,21 @@ class Method(Settings):
 
     `Method("global", "global")` is backpropagation, and `Method("local", "local")` is local learning.
 
+    In forward mode, later blocks run several times for one estimate:
+
+    - Dropout uses the same mask in all of these passes, and the same as `mode="projection"` with the same seed.
+    - Attention and recurrent layers use torch's plain kernels, the only ones with forward derivatives.
+    - One coefficient per sample takes one Jacobian-vector product per sample if samples depend on each other (BatchNorm
+      in training mode, predsim) or if the loss is not a mean from `torch.nn.functional`. `RReLU` is refused in this
+      case.
+    - `per_block` takes one Jacobian-vector product per block; with `span`, each direction costs as much as a guess.
+
     Args:
         target: The gradient to follow: `global` (of the net's loss), `local` (of the block's own loss),
             `intermediate` (of the next block's loss) or a custom target.
         guess: The direction onto which the target is projected: a name from `guesses`, such as `local` or `random`.
-        space: Where both live: `activity` (a block's output) or `weight` (its weights).
-        averaged: Use one coefficient per tensor instead of one per sample. None: only in the weights.
+        space: Where both live: `activity` (a block's output, eq. 5) or `weight` (its weights, eq. 4).
+        averaged: Use one coefficient per tensor instead of one per sample. By default True only for `weight`.
         per_block: Use one coefficient for all tensors of a block. Only in the weights, with averaged coefficients.
         mode: How <T, G> is computed: `projection` backpropagates the target, `forward_mode` uses Jacobian-vector
             products.
@@ -66,7 +75,7 @@ class Method(Settings):
     def check(self) -> None:
         only = self.of_guess.only_with
         source = self.of_guess.source
-        self.refuse_unless(only in (None, self.target), "guess", f"only stands with target = {only}")
+        self.refuse_unless(only in (None, self.target), "guess", f"requires target = {only!r}, not {self.target!r}")
         right = f"must be 1 with guess = {self.guess}; several need guess = random"
         self.refuse_unless(self.tangents == 1 or source == "noise", "tangents", right)
         right = "needs space = weight and averaged = true: else a block has one tensor, or a coefficient per sample"

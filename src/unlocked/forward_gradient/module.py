@@ -20,7 +20,7 @@ from torch.nn.functional import cross_entropy
 
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient import guesses, tracing
-from unlocked.forward_gradient.accumulate import is_averaged, with_gradients, without_hooks, wrappers_made
+from unlocked.forward_gradient.accumulate import count_wrappers, is_averaged, with_gradients, without_hooks
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
 from unlocked.forward_gradient.measures import Measures
 from unlocked.forward_gradient.method import Method
@@ -32,10 +32,7 @@ RESNET = ("conv1", "bn1", "relu", "maxpool", "layer1", "layer2", "layer3", "laye
 class ForwardGradient(nn.Module):
     """A net of K blocks whose gradients are estimated by a `Method`.
 
-        net = ForwardGradient(blocks, auxiliaries, Method("global", "local"))
-        optimiser = torch.optim.SGD(net.parameters(), lr=0.1)
-        losses = net.backward(images, labels)
-        optimiser.step()
+    The methods are those of [Can Forward Gradient Match Backpropagation?](https://arxiv.org/abs/2306.06968)
 
     `net(images, labels).backward()` can be used like `loss.backward()` in any other training: it adds to `.grad`, and
     works with DistributedDataParallel, gradient scalers and trainers. Under autocast to bfloat16 the blocks run in
@@ -48,9 +45,9 @@ class ForwardGradient(nn.Module):
 
     Args:
         blocks: K modules in a chain. Each takes one tensor and returns one tensor.
-        auxiliaries: K modules. The k-th computes scores from the output of block k; the last one is the classifier.
+        auxiliaries: K modules. The k-th computes logits from the output of block k; the last one is the classifier.
         method: Target, guess, space and options of the estimator.
-        loss: A function of (scores, labels) that returns the mean over the batch.
+        loss: A function of (logits, labels) that returns the mean over the batch.
         noise: A function that draws random guesses, called as `noise(shape, dtype, device)` (see `estimate`). By
             default, noise has the method's distribution.
         probes: Further auxiliary nets, one per block; that of the last block may be left out. They learn from their own
@@ -62,6 +59,16 @@ class ForwardGradient(nn.Module):
     Raises:
         SettingError: If `method` is not a `Method`, there is not one auxiliary net per block, or probes share
             parameters with the net.
+
+    Examples:
+        >>> import torch
+        >>> from unlocked.forward_gradient import ForwardGradient, Method, heads, split
+        >>> inputs, labels = torch.randn(8, 4), torch.arange(8) % 4
+        >>> blocks, classifier = split(torch.nn.Sequential(*(torch.nn.Linear(4, 4) for _ in range(3))), at=[1, 2])
+        >>> auxiliaries = [*heads.linear(heads.shapes(blocks, inputs), classes=4), classifier]
+        >>> net = ForwardGradient(blocks, auxiliaries, Method("global", "local", "weight"))
+        >>> net.backward(inputs, labels).shape  # fills .grad, and returns a loss per block
+        torch.Size([2])
     """
 
     noise: guesses.Draw | None = None  # see `estimate`
@@ -86,8 +93,8 @@ class ForwardGradient(nn.Module):
         _notice_fixed(drawn)
         is_shared = not {*self.blocks.parameters(), *self.auxiliaries[-1].parameters()}.isdisjoint(drawn.parameters())
         needs_own = method.has_guess_nets or is_shared
-        own = copy.deepcopy(self.auxiliaries).requires_grad_(False) if needs_own else None
-        self.guess_auxiliaries = own
+        guess_nets = copy.deepcopy(self.auxiliaries).requires_grad_(False) if needs_own else None
+        self.guess_auxiliaries = guess_nets
         self.method = method
         self.loss = loss
         self.noise = noise
@@ -107,17 +114,17 @@ class ForwardGradient(nn.Module):
         return {**self.__dict__, "last": None, "_alone_at": None}
 
     def forward(self, inputs: Tensor, labels: Any = None) -> Tensor:
-        """Return the net's scores or, if labels are given, its loss, whose `.backward()` adds the estimate to `.grad`.
+        """Return the net's logits or, if labels are given, its loss, whose `.backward()` adds the estimate to `.grad`.
 
         The estimate is computed here and kept as `last`, unless gradients are disabled. A backward pass through the
-        scores is plain backpropagation, and warns of it.
+        logits is plain backpropagation, and warns of it.
 
         Args:
             inputs: The batch, (N, ...).
-            labels: The labels, as the loss expects them. None: compute the scores only.
+            labels: The labels, as the loss expects them. None: compute the logits only.
 
         Returns:
-            The scores (N, ...) or the loss ().
+            The logits (N, ...) or the loss ().
 
         Raises:
             SettingError: If the estimate cannot be computed; the message gives the reason.
@@ -127,13 +134,13 @@ class ForwardGradient(nn.Module):
             return make(inputs, labels)
         for block in self.blocks:
             inputs = run(block, inputs)
-        scores: Tensor = self.auxiliaries[-1](inputs)
+        logits: Tensor = self.auxiliaries[-1](inputs)
         if labels is not None:
-            return self.loss(scores, labels)
+            return self.loss(logits, labels)
         is_estimate = (self.method.target, self.method.guess) != ("global", "global")
-        if self.training and is_estimate and scores.requires_grad and not torch.compiler.is_compiling():
-            scores.register_hook(_notice_backpropagation)
-        return scores
+        if self.training and is_estimate and logits.requires_grad and not torch.compiler.is_compiling():
+            logits.register_hook(_notice_backpropagation)
+        return logits
 
     def backward(self, inputs: Tensor, labels: Any, accumulate: bool = False) -> Tensor:
         """Set `.grad` to the estimate for a batch, or to None for parameters without an estimate.
@@ -152,11 +159,11 @@ class ForwardGradient(nn.Module):
             SettingError: If the net is wrapped in DistributedDataParallel, which would not average these gradients, or
                 if the estimate cannot be computed.
         """
-        if self._alone_at != (made := wrappers_made()):
+        if self._alone_at != (count := count_wrappers()):
             if is_averaged(self.parameters()):
                 right = "is not averaged; let ddp = DistributedDataParallel(net); call ddp(inputs, labels).backward()"
                 raise SettingError("backward", "in DistributedDataParallel", right)
-            self._alone_at = made
+            self._alone_at = count
         with torch.enable_grad():
             loss = self._loss(inputs, labels)
         if not accumulate:
@@ -200,7 +207,7 @@ class ForwardGradient(nn.Module):
         gradients: dict[Tensor, Tensor | None] = {}
         for name, parameter in self.named_parameters(remove_duplicate=False):
             if parameter.requires_grad:  # if blocks share it, their estimates are added
-                parts = [one for one in (gradients.get(parameter), self.last.gradients.get(name)) if one is not None]
+                parts = [part for part in (gradients.get(parameter), self.last.gradients.get(name)) if part is not None]
                 gradients[parameter] = functools.reduce(operator.add, parts) if parts else None
         return with_gradients(self.last.losses[-1], gradients)
 
@@ -236,7 +243,7 @@ class ForwardGradient(nn.Module):
 
 
 def _notice_backpropagation(_: Tensor) -> None:
-    """Warn that gradients are not estimated. A hook of the scores."""
+    """Warn that gradients are not estimated. A hook of the logits."""
     warnings.warn(
         "a backward pass through net(inputs) is backpropagation; net(inputs, labels).backward() gives the estimate",
         stacklevel=2,
@@ -255,6 +262,16 @@ def split(model: nn.Module, at: Sequence[int | str] | int | str) -> tuple[nn.Mod
     """Cut a chain of modules into blocks and a classifier.
 
     The parts share the parameters of the model. Run one after the other, they compute the same as the model.
+
+    In the `forward` of a module that contains a cut (all others run as they are):
+
+    - Followed: conditions and loops on shapes and values; `self.training` and other plain attributes as they are now;
+      random numbers of torch, `random.random()` and `np.random.rand()`; `no_grad`, autocast, checkpoints around
+      modules.
+    - Across cuts: sizes, and masks or other tensors without a gradient. A block that reads them must run after those
+      before it, on the same batch.
+    - Not followed: `forward` sets an attribute, or draws from other functions of `random` or `np.random`: a warning
+      says so. `isinstance(x, torch.Tensor)` is false. NumPy on activations is refused.
 
     Args:
         model: Any model of which one tensor with a gradient enters each block; sizes and masks may pass beside it. Its
@@ -284,7 +301,9 @@ def split(model: nn.Module, at: Sequence[int | str] | int | str) -> tuple[nn.Mod
     if len(starts) < 2 or any(a >= b for a, b in pairwise(starts)):
         raise SettingError("at", list(at), "must name at least one cut, in the order of the modules, none at the start")
     parts = [names[a:b] for a, b in pairwise([*starts, len(names)])]
-    *blocks, classifier = (nn.Sequential(OrderedDict((n.replace(".", "_"), units[n]) for n in own)) for own in parts)
+    *blocks, classifier = (
+        nn.Sequential(OrderedDict((n.replace(".", "_"), units[n]) for n in units_of_part)) for units_of_part in parts
+    )
     return nn.ModuleList(blocks), classifier
 
 
@@ -301,7 +320,7 @@ def _units(model: nn.Module) -> dict[str, nn.Module]:
         return {}
     units: dict[str, nn.Module] = {}
     for name, child in children.items():
-        units |= {f"{name}.{k}": one for k, one in _children(child).items()} if child in stages else {name: child}
+        units |= {f"{name}.{k}": unit for k, unit in _children(child).items()} if child in stages else {name: child}
     return {**units, "avgpool": nn.Sequential(units["avgpool"], nn.Flatten()), "fc": units["fc"]}
 
 

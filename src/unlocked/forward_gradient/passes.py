@@ -24,7 +24,7 @@ from unlocked.forward_gradient.checkpoints import never_reentrant
 from unlocked.vision.blocks import ResidualBlock
 from unlocked.vision.predsim import Predsim
 
-Loss = Callable[[Tensor, Any], Tensor]  # (scores, labels) -> mean loss over the batch, a scalar
+Loss = Callable[[Tensor, Any], Tensor]  # (logits, labels) -> mean loss over the batch, a scalar
 Tensors = dict[str, Tensor]
 UNKNOWN = "so per-sample weight gradients are not known; take averaged, or activity"
 FOLLOWED: WeakSet[nn.Module] = WeakSet()  # modules that `notice_lost` has checked
@@ -66,7 +66,7 @@ class BlockPass:
     def __post_init__(self) -> None:
         self.parameters = trainable(self.block)
 
-    def pull(self, cotangent: Tensor, places: Sequence[Tensor | GradientEdge] = ()) -> Sequence[Tensor | None]:
+    def backpropagate(self, cotangent: Tensor, places: Sequence[Tensor | GradientEdge] = ()) -> Sequence[Tensor | None]:
         """Backpropagate `cotangent` from the outputs to `places` in the graph.
 
         Returns one gradient per place, or None for places that it does not reach. The graph is kept. When `whole` is
@@ -77,18 +77,18 @@ class BlockPass:
         wanted = [*places, *[self.inputs] * goes_on]
         if not wanted or not self.outputs.requires_grad:
             return [None] * len(places)
-        found = torch.autograd.grad(self.outputs, wanted, cotangent, retain_graph=True, allow_unused=True)
+        gradients = torch.autograd.grad(self.outputs, wanted, cotangent, retain_graph=True, allow_unused=True)
         if goes_on:
-            self.upstream = found[-1]
-        return found[: len(places)]
+            self.upstream = gradients[-1]
+        return gradients[: len(places)]
 
     def parameter_gradients(self, cotangent: Tensor) -> Tensors:
         """Return the parameters' gradients, given the gradient `cotangent` at the outputs.
 
         Parameters on which the outputs do not depend are left out.
         """
-        found = zip(self.parameters.items(), self.pull(cotangent, list(self.parameters.values())), strict=True)
-        return {name: gradient for (name, _), gradient in found if gradient is not None}
+        pairs = zip(self.parameters.items(), self.backpropagate(cotangent, list(self.parameters.values())), strict=True)
+        return {name: gradient for (name, _), gradient in pairs if gradient is not None}
 
     def with_zeros(self, gradients: Tensors) -> Tensors:
         """Return the gradients of all parameters: these, and zeros for the others."""
@@ -98,7 +98,7 @@ class BlockPass:
 
     def of_used(self, gradients: Tensors) -> Tensors:
         """Return the gradients of those parameters on which the outputs depend."""
-        used = {*map(id, leaves(self.outputs))}
+        used = {*map(id, find_leaves(self.outputs))}
         return {name: gradient for name, gradient in gradients.items() if id(self.parameters[name]) in used}
 
 
@@ -127,12 +127,12 @@ def forward(
     inputs = inputs.detach().requires_grad_(chained and index > 0 and is_differentiable(inputs))
     low = precision == "bfloat16"
     with ExitStack() as stack:
-        stack.enter_context(intact(inputs, "block", block))
+        stack.enter_context(check_inputs_intact(inputs, "block", block))
         if not update:
             stack.enter_context(frozen_statistics(block))
         calls = stack.enter_context(_recorded(block, len(inputs))) if record_calls else []
         stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=low))
-        outputs = run(block, spared(block, inputs))
+        outputs = run(block, copy_if_modified(block, inputs))
     notice_lost(f"block {index},", block, inputs, outputs)
     if low:
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
@@ -156,12 +156,12 @@ def notice_lost(kind: str, module: nn.Module, inputs: Tensor, outputs: Tensor) -
     if outputs.grad_fn is None or module in FOLLOWED:
         return
     FOLLOWED.add(module)
-    if not {id(inputs), *map(id, module.parameters())}.issuperset(map(id, leaves(outputs))):
-        found = "reads a tensor with a gradient from elsewhere, such as another block's features or weights"
-        warnings.warn(f"{kind} {type(module).__name__} {found}: no gradient goes back there", stacklevel=2)
+    if not {id(inputs), *map(id, module.parameters())}.issuperset(map(id, find_leaves(outputs))):
+        problem = "reads a tensor with a gradient from elsewhere, such as another block's features or weights"
+        warnings.warn(f"{kind} {type(module).__name__} {problem}: no gradient goes back there", stacklevel=2)
 
 
-def leaves(outputs: Tensor) -> Iterator[Tensor]:
+def find_leaves(outputs: Tensor) -> Iterator[Tensor]:
     """Yield the tensors at which a backward pass from `outputs` ends."""
     waiting = [get_gradient_edge(outputs).node] if outputs.requires_grad else []
     seen = set(waiting)
@@ -174,7 +174,7 @@ def leaves(outputs: Tensor) -> Iterator[Tensor]:
         waiting += new
 
 
-def spared(module: nn.Module, inputs: Tensor) -> Tensor:
+def copy_if_modified(module: nn.Module, inputs: Tensor) -> Tensor:
     """Return a copy of the inputs if the module might change them in place, since other modules read them too."""
     while type(module) is nn.Sequential and len(module):
         module = next(iter(module))
@@ -197,7 +197,7 @@ class HeadPass:
     of_loss: Tensors  # of the loss's own parameters, if it has any
 
 
-def head(
+def run_head(
     auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss, *, gradient: bool, train: bool, update: bool
 ) -> HeadPass:
     """Compute the loss of an auxiliary net on a block's outputs, which are detached first.
@@ -206,7 +206,7 @@ def head(
         auxiliary: The auxiliary net.
         outputs: The block's outputs, (N, ...).
         labels: The labels, as the loss expects them.
-        loss: A function of (scores, labels) that returns the mean over the batch.
+        loss: A function of (logits, labels) that returns the mean over the batch.
         gradient: Also compute the gradient at the outputs.
         train: Also compute the gradients of the parameters of the auxiliary net, and of the loss if it has any.
         update: Let BatchNorm update its running statistics.
@@ -214,31 +214,33 @@ def head(
     leaf = outputs.detach().requires_grad_(gradient and is_differentiable(outputs))
     parameters = trainable(auxiliary) if train else {}
     of_loss = trainable(loss) if train and isinstance(loss, nn.Module) else {}
-    of_loss = {name: p for name, p in of_loss.items() if not any(p is own for own in parameters.values())}
+    of_loss = {name: p for name, p in of_loss.items() if not any(p is tensors for tensors in parameters.values())}
     with torch.set_grad_enabled(gradient or train), frozen_statistics(*[] if update else [auxiliary]):
-        with intact(leaf, "auxiliary", auxiliary):
-            mean, scores = auxiliary_loss(auxiliary, leaf, labels, loss)
-        notice_lost("the auxiliary net", auxiliary, leaf, scores)
+        with check_inputs_intact(leaf, "auxiliary", auxiliary):
+            mean, logits = auxiliary_loss(auxiliary, leaf, labels, loss)
+        notice_lost("the auxiliary net", auxiliary, leaf, logits)
     if mean.numel() != 1:
         raise SettingError("loss", tuple(mean.shape), "must be one number for a batch, the mean over it")
     wanted = [*[leaf] * leaf.requires_grad, *parameters.values(), *of_loss.values()]
-    found = torch.autograd.grad(mean, wanted, allow_unused=True) if wanted and mean.requires_grad else ()
-    by_id = {id(tensor): one for tensor, one in zip(wanted, found, strict=False) if one is not None}
-    has_classes = isinstance(labels, Tensor) and not labels.is_floating_point() and scores.dim() > 1
-    if has_classes and labels.shape == scores.shape[:1] + scores.shape[2:]:
-        correct = (scores.argmax(1) == labels).sum()
+    computed = torch.autograd.grad(mean, wanted, allow_unused=True) if wanted and mean.requires_grad else ()
+    by_id = {id(tensor): one for tensor, one in zip(wanted, computed, strict=False) if one is not None}
+    has_classes = isinstance(labels, Tensor) and not labels.is_floating_point() and logits.dim() > 1
+    if has_classes and labels.shape == logits.shape[:1] + logits.shape[2:]:
+        correct = (logits.argmax(1) == labels).sum()
     else:
-        correct = scores.new_zeros((), dtype=torch.long)
-    gradients = ({name: by_id[id(p)] for name, p in own.items() if id(p) in by_id} for own in (parameters, of_loss))
+        correct = logits.new_zeros((), dtype=torch.long)
+    gradients = (
+        {name: by_id[id(p)] for name, p in tensors.items() if id(p) in by_id} for tensors in (parameters, of_loss)
+    )
     return HeadPass(mean.detach(), correct, by_id.get(id(leaf)), *gradients)
 
 
 def auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss) -> tuple[Tensor, Tensor]:
-    """Return the loss () of an auxiliary net on a block's outputs, and its scores."""
+    """Return the loss () of an auxiliary net on a block's outputs, and its logits."""
     outputs, labels = in_type_of(auxiliary, outputs, labels)
-    scores = run(auxiliary, spared(auxiliary, outputs), "auxiliary")
-    mean = loss(scores, labels)
-    return auxiliary.loss(outputs, scores, labels, mean) if isinstance(auxiliary, Predsim) else mean, scores
+    logits = run(auxiliary, copy_if_modified(auxiliary, outputs), "auxiliary")
+    mean = loss(logits, labels)
+    return auxiliary.loss(outputs, logits, labels, mean) if isinstance(auxiliary, Predsim) else mean, logits
 
 
 def in_type_of(auxiliary: nn.Module, outputs: Tensor, labels: Any) -> tuple[Tensor, Any]:
@@ -264,7 +266,7 @@ def uses_batch_statistics(module: nn.Module) -> bool:
 
 
 @contextmanager
-def intact(inputs: Tensor, kind: str, module: nn.Module) -> Iterator[None]:
+def check_inputs_intact(inputs: Tensor, kind: str, module: nn.Module) -> Iterator[None]:
     """Check that `module`, which runs inside this context, does not change its `inputs` in place.
 
     Other modules still need the inputs. Raises `SettingError` if they are changed, or if their dtype does not match the
@@ -304,14 +306,14 @@ def frozen_statistics(*modules: nn.Module) -> Iterator[None]:
             layer.track_running_stats = True
 
 
-def chain(blocks: Sequence[nn.Module], inputs: Tensor) -> list[Tensor]:
+def compute_block_inputs(blocks: Sequence[nn.Module], inputs: Tensor) -> list[Tensor]:
     """Return the inputs of every block, from a separate forward pass that changes nothing and keeps no graph."""
-    found = [inputs]
+    features = [inputs]
     with torch.no_grad(), frozen_statistics(*blocks), never_reentrant():
         for block in list(blocks)[:-1]:
-            with intact(found[-1], "block", block):
-                found.append(run(block, spared(block, found[-1])))
-    return found
+            with check_inputs_intact(features[-1], "block", block):
+                features.append(run(block, copy_if_modified(block, features[-1])))
+    return features
 
 
 @contextmanager
@@ -326,12 +328,14 @@ def _recorded(block: nn.Module, samples: int) -> Iterator[list[LayerCall]]:
             raise SettingError("layer", type(layer).__name__, f"is given {shape} for {samples} samples, {UNKNOWN}")
         calls.append(LayerCall(layer, arguments[0].detach(), get_gradient_edge(outputs), outputs.shape))
 
-    with hooked([layer for layer in block.modules() if trainable(layer, recurse=False)], record, with_kwargs=True):
+    with forward_hooks(
+        [layer for layer in block.modules() if trainable(layer, recurse=False)], record, with_kwargs=True
+    ):
         yield calls
 
 
 @contextmanager
-def hooked(
+def forward_hooks(
     layers: Sequence[nn.Module], hook: Callable[..., Tensor | None], with_kwargs: bool = False
 ) -> Iterator[None]:
     """Register `hook` as a forward hook of the layers inside this context. It runs before their other hooks."""

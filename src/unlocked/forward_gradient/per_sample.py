@@ -56,7 +56,7 @@ def unlike_itself(layer: nn.Module) -> str:
     return ""
 
 
-def normalised(layer: nn.Module, inputs: Tensor) -> Tensor:
+def normalise_inputs(layer: nn.Module, inputs: Tensor) -> Tensor:
     """Return the layer's inputs (N, ...) after its normalisation, if it has one.
 
     This needs the whole batch because of batch statistics, while `features` can be called with some of the samples.
@@ -75,7 +75,7 @@ def features(layer: nn.Module, inputs: Tensor) -> Tensor:
 
     The scale of a normalisation layer is treated as a convolution with one group per channel.
     """
-    return patches(layer, inputs) if isinstance(layer, nn.Conv2d) else places(layer, inputs).mT
+    return patches(layer, inputs) if isinstance(layer, nn.Conv2d) else flatten_positions(layer, inputs).mT
 
 
 def patches(layer: nn.Conv2d, inputs: Tensor) -> Tensor:
@@ -88,11 +88,11 @@ def patches(layer: nn.Conv2d, inputs: Tensor) -> Tensor:
     padded = functional.pad(inputs, (right, right, down, down)).permute(0, 2, 3, 1).contiguous()
     for axis, stride, dilation, size in zip((1, 2), layer.stride, layer.dilation, layer.kernel_size, strict=True):
         padded = padded.unfold(axis, dilation * (size - 1) + 1, stride)[..., ::dilation]
-    found = padded.permute(0, 1, 2, 4, 5, 3).flatten(3, 4).unflatten(4, (layer.groups, -1))
-    return found.permute(0, 4, 1, 2, 3, 5).flatten(4).flatten(2, 3)
+    windows_by_group = padded.permute(0, 1, 2, 4, 5, 3).flatten(3, 4).unflatten(4, (layer.groups, -1))
+    return windows_by_group.permute(0, 4, 1, 2, 3, 5).flatten(4).flatten(2, 3)
 
 
-def places(layer: nn.Module, outputs: Tensor) -> Tensor:
+def flatten_positions(layer: nn.Module, outputs: Tensor) -> Tensor:
     """Reshape a layer's outputs, or the gradients there, to (N, groups, out, positions)."""
     if isinstance(layer, nn.Linear):
         return outputs.reshape(len(outputs), 1, -1, outputs.shape[-1]).mT
@@ -133,7 +133,7 @@ class Use:
         inputs = self.call.inputs
         if inputs.is_floating_point():
             inputs = inputs.to(self.parameter.dtype)
-        return normalised(self.layer, inputs) if self.own == "weight" and is_known(self.layer) else inputs
+        return normalise_inputs(self.layer, inputs) if self.own == "weight" and is_known(self.layer) else inputs
 
     def at(self, part: slice) -> Tensor:
         return self.gradient[part].to(self.parameter.dtype)
@@ -142,7 +142,7 @@ class Use:
         """Return whether `gram` needs fewer multiplications than forming the contributions, for two inner products."""
         if self.own == "bias" or not is_known(self.layer):
             return False
-        groups, outputs, positions = places(self.layer, self.gradient[:1]).shape[1:]
+        groups, outputs, positions = flatten_positions(self.layer, self.gradient[:1]).shape[1:]
         inputs = self.parameter.numel() // (groups * outputs)
         return positions * (inputs + 2 * outputs) < 2 * inputs * outputs
 
@@ -152,9 +152,9 @@ class Use:
         L belongs to the gradient `left` at the outputs, and R to each of `rights`.
         """
         seen = features(self.layer, inputs)
-        left = places(self.layer, left)
+        left = flatten_positions(self.layer, left)
         alike = seen @ seen.mT
-        return [(alike * (left.mT @ places(self.layer, right))).flatten(1).sum(1) for right in rights]
+        return [(alike * (left.mT @ flatten_positions(self.layer, right))).flatten(1).sum(1) for right in rights]
 
     def rows(self, inputs: Tensor, gradients: Sequence[Tensor]) -> list[Tensor]:
         """Return the contributions (N, *parameter shape) for each of several gradients at the outputs."""
@@ -165,7 +165,7 @@ class Use:
 
         if not is_known(self.layer):
             return list(vmap(one)(inputs, *gradients))
-        at = [places(self.layer, gradient) for gradient in gradients]
+        at = [flatten_positions(self.layer, gradient) for gradient in gradients]
         if self.own == "bias":
             return [place.sum(3).flatten(1) for place in at]
         seen = features(self.layer, inputs)
@@ -173,7 +173,7 @@ class Use:
             outputs, channels, *kernel = self.parameter.shape
             return [(at_one @ seen).reshape(-1, outputs, *kernel, channels).movedim(-1, 2) for at_one in at]
         rows = [(at_one * seen.mT).sum(3) if seen.shape[3] == 1 else at_one @ seen for at_one in at]
-        return [one.reshape(len(one), *self.parameter.shape) for one in rows]
+        return [row.reshape(len(row), *self.parameter.shape) for row in rows]
 
     def response(self, inputs: Tensor, direction: Tensor) -> Tensor:
         """Return the first-order change of the outputs if sample i's copy of the parameter moves by `direction[i]`."""
@@ -183,7 +183,7 @@ class Use:
 
         if not is_known(self.layer):
             return vmap(one)(inputs, direction)
-        groups, outputs, positions = places(self.layer, self.gradient[:1]).shape[1:]
+        groups, outputs, positions = flatten_positions(self.layer, self.gradient[:1]).shape[1:]
         if self.own == "weight" and isinstance(self.layer, nn.Conv2d):
             direction = direction.movedim(2, -1)
         moves = direction.reshape(len(direction), groups, outputs, -1)
@@ -218,18 +218,18 @@ class Contributions:
         every = list(dict.fromkeys([self, *others]))
         prepared = [use.prepared() for use in self.uses]
         first = self.uses[0]
-        found: list[list[Tensor]] = []
+        by_part: list[list[Tensor]] = []
         self.kept.clear()
         for part in self._parts():
             if len(self.uses) == 1 and first.prefers_gram():
                 rights = [other.uses[0].at(part) for other in others]
-                found.append(first.gram(prepared[0][part], first.at(part), rights))
+                by_part.append(first.gram(prepared[0][part], first.at(part), rights))
             else:
                 rows = dict(zip(every, _rows(every, prepared, part), strict=True))
                 if self.samples * self.parameter.numel() <= KEPT * self._room():
                     self.kept.append(rows[self])
-                found.append([projection.inner(rows[self], rows[other], True) for other in others])
-        return [torch.cat(parts) for parts in zip(*found, strict=True)]
+                by_part.append([projection.inner(rows[self], rows[other], True) for other in others])
+        return [torch.cat(parts) for parts in zip(*by_part, strict=True)]
 
     @torch.no_grad()
     def inner_with(self, direction: Tensor) -> Tensor:
@@ -249,7 +249,7 @@ class Contributions:
         if self.kept:
             rows = torch.cat(self.kept)
             self.kept.clear()
-            return projection.combined(coefficients, rows)
+            return projection.weighted_sum(coefficients, rows)
         if len(self.uses) == 1:
             # backpropagate through this layer only, to its parameter
             use = self.uses[0]
@@ -258,7 +258,7 @@ class Contributions:
         prepared = [use.prepared() for use in self.uses]
         total = torch.zeros_like(self.parameter)
         for part in self._parts():
-            total += projection.combined(coefficients[part], _rows([self], prepared, part)[0])
+            total += projection.weighted_sum(coefficients[part], _rows([self], prepared, part)[0])
         return total
 
     @torch.no_grad()
@@ -268,11 +268,11 @@ class Contributions:
         It moves by `direction` (N, *parameter shape) or, if that is None, by the sample's contribution.
         """
         prepared = [use.prepared() for use in self.uses]
-        found: list[list[Tensor]] = []
+        by_part: list[list[Tensor]] = []
         for part in self._parts():
             moves = _rows([self], prepared, part)[0] if direction is None else direction[part]
-            found.append([use.response(inputs[part], moves) for use, inputs in zip(self.uses, prepared, strict=True)])
-        return [torch.cat(parts) for parts in zip(*found, strict=True)]
+            by_part.append([use.response(inputs[part], moves) for use, inputs in zip(self.uses, prepared, strict=True)])
+        return [torch.cat(parts) for parts in zip(*by_part, strict=True)]
 
     def _parts(self) -> Iterator[slice]:
         """Yield slices of samples whose contributions and features fit into `CHUNK_BYTES` together.
@@ -295,7 +295,7 @@ def _rows(every: Sequence[Contributions], prepared: Sequence[Tensor], part: slic
     Features are computed only once for all of them.
     """
     total: list[Tensor] = []
-    for uses, inputs in zip(zip(*(one.uses for one in every), strict=True), prepared, strict=True):
+    for uses, inputs in zip(zip(*(vector.uses for vector in every), strict=True), prepared, strict=True):
         rows = uses[0].rows(inputs[part], [use.at(part) for use in uses])
         total = [a + b for a, b in zip(total, rows, strict=True)] if total else rows
     return total

@@ -9,7 +9,7 @@ EPSILON = 1e-16
 
 
 def project(target: Tensor, guess: Tensor, *, per_sample: bool, normalise: bool = True, eps: float = EPSILON) -> Tensor:
-    """Return `c G`, the projection of the target T onto the guess G, with `c = <T, G> / (‖G‖² + eps)`.
+    """Return `c G`, the projection of the target T onto the guess G, with `c = <T, G> / (‖G‖² + eps)` (eq. 1).
 
     Args:
         target: T, of any shape.
@@ -22,6 +22,12 @@ def project(target: Tensor, guess: Tensor, *, per_sample: bool, normalise: bool 
 
     Returns:
         A tensor of the same shape.
+
+    Examples:
+        >>> import torch
+        >>> from unlocked.forward_gradient import project
+        >>> project(torch.tensor([3.0, 4.0]), torch.tensor([2.0, 0.0]), per_sample=False)
+        tensor([3., 0.])
     """
     square = inner(guess, guess, per_sample) if normalise else None
     return scale(coefficient(inner(target, guess, per_sample), square, eps), guess)
@@ -37,13 +43,13 @@ def inner(left: Tensor, right: Tensor, per_sample: bool) -> Tensor:
 
     It is computed in float32 at least, because the squares of small numbers are 0 in float16.
     """
-    product = widened(left) * right
+    product = upcast(left) * right
     if not per_sample:
         return product.sum()
     return product.sum(tuple(range(1, product.dim()))) if product.dim() > 1 else product
 
 
-def widened(tensor: Tensor) -> Tensor:
+def upcast(tensor: Tensor) -> Tensor:
     """Return a tensor in float32 at least."""
     return tensor.to(torch.promote_types(tensor.dtype, torch.float32))
 
@@ -53,6 +59,6 @@ def scale(coefficient: Tensor, guess: Tensor) -> Tensor:
     return (coefficient.reshape(*coefficient.shape, *(1 for _ in guess.shape[coefficient.dim() :])) * guess).to(guess)
 
 
-def combined(coefficients: Tensor, guesses: Tensor) -> Tensor:
+def weighted_sum(coefficients: Tensor, guesses: Tensor) -> Tensor:
     """Return `sum_i c_i G_i` in the type of `G`, for `c` (N,) and `G` (N, ...)."""
     return torch.tensordot(coefficients, guesses.to(coefficients), 1).to(guesses)

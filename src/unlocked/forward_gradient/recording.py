@@ -77,22 +77,22 @@ def paths(model: nn.Module, cuts: Sequence[str], given: Answers = ()) -> Iterato
         start, agreeing = waiting.popleft()
         # A new thread is free of the caller's modes of torch, such as autocast, forward mode and the compiler.
         with ThreadPoolExecutor(1) as thread:
-            found = thread.submit(_recorded, model, cuts, start, agreeing).result()
-        yield found
-        asked = [node.target for node in found.nodes if "answer" in node.meta]
+            recording = thread.submit(_record_path, model, cuts, start, agreeing).result()
+        yield recording
+        asked = [node.target for node in recording.nodes if "answer" in node.meta]
         others = [
-            ((*found.answers[:place], other), False)
+            ((*recording.answers[:place], other), False)
             for place in range(len(start), len(asked))
             for other in GUESSES[asked[place]]
-            if other != found.answers[place] and (asked[place] is bool or found.error) and not agreeing
+            if other != recording.answers[place] and (asked[place] is bool or recording.error) and not agreeing
         ]
-        is_near = found.error and len(asked) <= len(start) + MOST_GUESSES  # the wrong guess is likely the latest
+        is_near = recording.error and len(asked) <= len(start) + MOST_GUESSES  # the wrong guess is likely the latest
         (waiting.extendleft if is_near else waiting.extend)(others)
         if number == 0 and others:
             waiting.appendleft((given, True))
 
 
-def opened(model: nn.Module, cuts: Sequence[str]) -> list[nn.Module]:
+def list_traced_modules(model: nn.Module, cuts: Sequence[str]) -> list[nn.Module]:
     """Return the modules whose `forward` is recorded: the model, and those that contain a cut."""
     return [model.get_submodule(name) for name in _containing(cuts)]
 
@@ -108,11 +108,16 @@ def _containing(cuts: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(".".join(place[:length]) for place in places for length in range(len(place))))
 
 
-def _recorded(model: nn.Module, cuts: Sequence[str], given: Answers, agreeing: bool) -> Recording:
+def _record_path(model: nn.Module, cuts: Sequence[str], given: Answers, agreeing: bool) -> Recording:
     whole = Whole(model)
     tracer = _Tracer(cuts, given, agreeing)
     error = None
-    with _unchanged(opened(model, cuts)) as lost, _draws_recorded(tracer), never_reentrant(), _Operations(tracer):
+    with (
+        _restoring_state(list_traced_modules(model, cuts)) as lost,
+        _draws_recorded(tracer),
+        never_reentrant(),
+        _Operations(tracer),
+    ):
         try:
             tracer.trace(whole)
         except Exception as raised:  # the model's own code runs with stand-ins for tensors, and can raise anything
@@ -121,7 +126,7 @@ def _recorded(model: nn.Module, cuts: Sequence[str], given: Answers, agreeing: b
 
 
 @contextmanager
-def _unchanged(modules: Sequence[nn.Module]) -> Iterator[list[str]]:
+def _restoring_state(modules: Sequence[nn.Module]) -> Iterator[list[str]]:
     """Restore the modules' attributes and the random generators afterwards, and then list what had changed."""
     attributes = [dict(vars(module)) for module in modules]
     of_numpy = np.random.mtrand._rand  # the generator behind `np.random.rand` and the like

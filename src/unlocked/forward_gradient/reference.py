@@ -15,7 +15,7 @@ from torch.nn.functional import cross_entropy, mse_loss, one_hot
 from unlocked.forward_gradient import guesses
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
-from unlocked.forward_gradient.passes import Loss, Tensors, frozen_statistics, hooked, trainable
+from unlocked.forward_gradient.passes import Loss, Tensors, forward_hooks, frozen_statistics, trainable
 from unlocked.forward_gradient.projection import project
 from unlocked.forward_gradient.span import smallest_singular_value
 from unlocked.vision.predsim import SIMILARITY, Predsim
@@ -45,35 +45,37 @@ def estimate(
         features = [inputs]
         for block in blocks:
             features.append(block(features[-1]))
-        whole = loss_of(auxiliaries[-1], features[-1])
+        global_loss = loss_of(auxiliaries[-1], features[-1])
         last = len(blocks) - 1
-        found = _gradients(whole, blocks[-1], f"blocks.{last}.")
-        found |= _gradients(whole, auxiliaries[-1], f"auxiliaries.{last}.")
+        gradients = _gradients(global_loss, blocks[-1], f"blocks.{last}.")
+        gradients |= _gradients(global_loss, auxiliaries[-1], f"auxiliaries.{last}.")
         for k, (before, after) in enumerate(pairwise(features[:-1]) if method.trains_blocks else ()):
             leaf = after.detach().requires_grad_()
-            own = loss_of(auxiliaries[k], leaf)
-            of_next = loss_of(auxiliaries[k + 1], blocks[k + 1](leaf))
-            target = method.of_target.made(_gradient(whole, after), _gradient(own, leaf), _gradient(of_next, leaf))
+            local_loss = loss_of(auxiliaries[k], leaf)
+            next_loss = loss_of(auxiliaries[k + 1], blocks[k + 1](leaf))
+            target = method.of_target.compute(
+                _gradient(global_loss, after), _gradient(local_loss, leaf), _gradient(next_loss, leaf)
+            )
             along = None
             if guess.source != "noise":
-                other = loss_of((guess_auxiliaries or auxiliaries)[k], leaf)
-                along = guess.function(_gradient(other, leaf) if guess.source == "head" else target)
-            found |= _of_block(f"blocks.{k}.", blocks[k], before.detach(), target, along, method, draw)
+                guess_loss = loss_of((guess_auxiliaries or auxiliaries)[k], leaf)
+                along = guess.function(_gradient(guess_loss, leaf) if guess.source == "head" else target)
+            gradients |= _estimate_block(f"blocks.{k}.", blocks[k], before.detach(), target, along, method, draw)
             if method.trains_auxiliaries:
-                found |= _gradients(own, auxiliaries[k], f"auxiliaries.{k}.")
+                gradients |= _gradients(local_loss, auxiliaries[k], f"auxiliaries.{k}.")
         for k, probe in enumerate(probes or ()):
-            found |= _gradients(loss_of(probe, features[k + 1].detach()), probe, f"probes.{k}.")
-        return found
+            gradients |= _gradients(loss_of(probe, features[k + 1].detach()), probe, f"probes.{k}.")
+        return gradients
 
 
 def _predsim(auxiliary: Predsim, outputs: Tensor, labels: Tensor, prediction: Tensor) -> Tensor:
     """Return the predsim loss. The cosine of two vectors without their means is their correlation coefficient."""
-    found = torch.corrcoef(auxiliary.embedding(outputs))
-    wanted = torch.corrcoef(one_hot(labels, auxiliary(outputs).shape[1]).to(found))
-    return (1 - SIMILARITY) * prediction + SIMILARITY * mse_loss(found, wanted)
+    similarities = torch.corrcoef(auxiliary.embedding(outputs))
+    wanted = torch.corrcoef(one_hot(labels, auxiliary(outputs).shape[1]).to(similarities))
+    return (1 - SIMILARITY) * prediction + SIMILARITY * mse_loss(similarities, wanted)
 
 
-def _of_block(
+def _estimate_block(
     prefix: str, block: nn.Module, inputs: Tensor, target: Tensor, along: Tensor | None, method: Method, draw: Draw
 ) -> Tensors:
     """Return one block's estimate from the gradients at its outputs that are the target and the guess (`along`).
@@ -90,12 +92,12 @@ def _of_block(
         return contributions(block, inputs, cotangent)
 
     total = in_space(target)
-    projected = _on_span if method.span else _jointly if method.per_block else _by_tensor
+    projected = _on_span if method.span else _project_jointly if method.per_block else _by_tensor
     if method.is_projected:
         targets = total
         total = {}
         for _ in range(method.tangents):
-            guess = _drawn(targets, method, draw) if along is None else in_space(along)
+            guess = _draw_guesses(targets, method, draw) if along is None else in_space(along)
             for name, part in projected(targets, guess, method).items():
                 total[name] = total.get(name, 0) + part / method.tangents
     if method.space == "activity":
@@ -104,7 +106,7 @@ def _of_block(
     return {prefix + name: total[name] if method.is_averaged else total[name].sum(0) for name in used}
 
 
-def _drawn(targets: Tensors, method: Method, draw: Draw) -> Tensors:
+def _draw_guesses(targets: Tensors, method: Method, draw: Draw) -> Tensors:
     return {name: method.of_guess.function(draw(t.shape, t.dtype, t.device)) for name, t in targets.items()}
 
 
@@ -113,11 +115,11 @@ def _by_tensor(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
     return {name: project(target, guess[name], **options) for name, target in targets.items()}
 
 
-def _jointly(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
+def _project_jointly(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
     """Project with one coefficient for all tensors together."""
     target, along = (torch.cat([side[name].flatten() for name in targets]) for side in (targets, guess))
-    whole = project(target, along, per_sample=False, normalise=method.is_normalised)
-    parts = whole.split([t.numel() for t in targets.values()])
+    projected = project(target, along, per_sample=False, normalise=method.is_normalised)
+    parts = projected.split([t.numel() for t in targets.values()])
     return {name: part.reshape(targets[name].shape) for name, part in zip(targets, parts, strict=True)}
 
 
@@ -139,11 +141,11 @@ def _gradient(outputs: Tensor, inputs: Tensor, cotangent: Tensor | None = None) 
 
 def _gradients(outputs: Tensor, module: nn.Module, prefix: str = "", cotangent: Tensor | None = None) -> Tensors:
     """Return the gradients of the module's parameters on which the outputs depend."""
-    found = {
+    by_name = {
         prefix + name: torch.autograd.grad(outputs, p, cotangent, retain_graph=True, allow_unused=True)[0]
         for name, p in module.named_parameters()
     }
-    return {name: gradient for name, gradient in found.items() if gradient is not None}
+    return {name: gradient for name, gradient in by_name.items() if gradient is not None}
 
 
 def contributions(block: nn.Module, inputs: Tensor, cotangent: Tensor) -> Tensors:
@@ -161,7 +163,7 @@ def contributions(block: nn.Module, inputs: Tensor, cotangent: Tensor) -> Tensor
         uses.append((layer, given[0], outputs))
         return outputs.clone()  # the next layer may change its inputs in place
 
-    with hooked(layers, record):
+    with forward_hooks(layers, record):
         outputs = block(inputs)
     for layer, given, place in uses:
         gradient = _gradient(outputs, place, cotangent)

@@ -13,11 +13,11 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.nn.modules.dropout import _DropoutNd
 
 from unlocked.errors import SettingError, one_line
-from unlocked.forward_gradient.passes import frozen_statistics, in_type_of, run, spared
+from unlocked.forward_gradient.passes import copy_if_modified, frozen_statistics, in_type_of, run
 
 
 @contextmanager
-def followed(
+def forward_mode_context(
     blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inputs: Tensor, *, rehearse: bool
 ) -> Iterator[None]:
     """Make a net differentiable in forward mode inside this context.
@@ -38,7 +38,7 @@ def followed(
     mha.set_fastpath_enabled(False)
     try:
         with sdpa_kernel(SDPBackend.MATH), same_draws([*blocks, *auxiliaries], inputs.device):
-            if rehearse and any(map(_draws, [*blocks, *auxiliaries])):
+            if rehearse and any(map(_has_random_layers, [*blocks, *auxiliaries])):
                 _rehearse(blocks, auxiliaries, inputs)
             yield
     except RuntimeError as error:  # includes NotImplementedError
@@ -84,7 +84,7 @@ def same_draws(modules: Sequence[nn.Module], device: torch.device) -> Iterator[N
             handle.remove()
 
 
-def _draws(module: nn.Module) -> bool:
+def _has_random_layers(module: nn.Module) -> bool:
     """Return whether the module contains one of torch's random layers, such as dropout, in training mode."""
     return any(
         layer.training and (isinstance(layer, (_DropoutNd, nn.RReLU)) or getattr(layer, "dropout", 0))
@@ -96,7 +96,7 @@ def _rehearse(blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inp
     with torch.no_grad(), frozen_statistics(*blocks, *auxiliaries):
         outputs = []
         for block in blocks:
-            inputs = run(block, spared(block, inputs))
+            inputs = run(block, copy_if_modified(block, inputs))
             outputs.append(inputs)
         for auxiliary, given in reversed([*zip(auxiliaries, outputs, strict=True)]):
-            auxiliary(spared(auxiliary, in_type_of(auxiliary, given, None)[0]))
+            auxiliary(copy_if_modified(auxiliary, in_type_of(auxiliary, given, None)[0]))

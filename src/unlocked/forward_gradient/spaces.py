@@ -19,8 +19,8 @@ from unlocked.forward_gradient.passes import (
     UNKNOWN,
     BlockPass,
     Tensors,
-    hooked,
-    spared,
+    copy_if_modified,
+    forward_hooks,
     trainable,
     uses_batch_statistics,
 )
@@ -39,6 +39,8 @@ class AveragedWeight:
     Attributes:
         per_sample: Whether there is one coefficient per sample, instead of one per tensor.
         needs_calls: Whether the space needs the inputs of the block's layers.
+
+    This is weight perturbation, eq. 4 of the paper.
     """
 
     per_sample = False
@@ -84,7 +86,7 @@ class AveragedWeight:
 
         def outputs(amount: Tensor) -> Tensor:
             moved = {name: step.parameters[name].detach() + scale(amount, guess) for name, guess in guesses.items()}
-            return functional_call(step.block, moved, (spared(step.block, step.inputs.detach()),))
+            return functional_call(step.block, moved, (copy_if_modified(step.block, step.inputs.detach()),))
 
         return outputs
 
@@ -93,6 +95,8 @@ class Activity(AveragedWeight):
     """The block's output (N, ...), for activity perturbation.
 
     There is one coefficient per sample or, if `averaged`, one for the batch.
+
+    This is activity perturbation, eq. 5 of the paper.
     """
 
     def __init__(self, averaged: bool) -> None:
@@ -135,22 +139,22 @@ class PerSampleWeight(AveragedWeight):
         return {type(layer).__name__ for layer in unknown}
 
     def read(self, step: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
-        found = self._contributions(step, step.pull(cotangent, [call.outputs for call in step.calls]))
-        for name, one in found.items():
-            if not one.uses and step.pull(cotangent, [one.parameter])[0] is not None:
+        by_name = self._contributions(step, step.backpropagate(cotangent, [call.outputs for call in step.calls]))
+        for name, contributions in by_name.items():
+            if not contributions.uses and step.backpropagate(cotangent, [contributions.parameter])[0] is not None:
                 right = f"is used outside its layer's own forward pass, {UNKNOWN}"
                 raise SettingError("parameter", name, right)
-        return found
+        return by_name
 
     def _contributions(self, step: BlockPass, gradients: Sequence[Tensor | None]) -> dict[str, Contributions]:
         """Return the contributions keyed by parameter, for the gradients at the outputs of the layers' calls."""
-        found = {name: Contributions(p, len(step.inputs)) for name, p in step.parameters.items()}
-        of_parameter = {id(one.parameter): one for one in found.values()}
+        by_name = {name: Contributions(p, len(step.inputs)) for name, p in step.parameters.items()}
+        of_parameter = {id(contributions.parameter): contributions for contributions in by_name.values()}
         for call, gradient in zip(step.calls, gradients, strict=True):
             at_outputs = step.outputs.new_zeros(()).expand(call.shape) if gradient is None else gradient
-            for own, parameter in trainable(call.layer, recurse=False).items():
-                of_parameter[id(parameter)].uses.append(Use(call, own, parameter, at_outputs))
-        return found
+            for local_name, parameter in trainable(call.layer, recurse=False).items():
+                of_parameter[id(parameter)].uses.append(Use(call, local_name, parameter, at_outputs))
+        return by_name
 
     def shapes(self, step: BlockPass) -> dict[str, Sequence[int]]:
         return {name: (len(step.inputs), *p.shape) for name, p in step.parameters.items()}
@@ -165,7 +169,7 @@ class PerSampleWeight(AveragedWeight):
 
     def weigh(self, coefficient: Tensor, guess: Vector) -> Tensor:
         is_formed = isinstance(guess, Tensor)
-        return projection.combined(coefficient, guess) if is_formed else guess.weighted(coefficient)
+        return projection.weighted_sum(coefficient, guess) if is_formed else guess.weighted(coefficient)
 
     def summed(self, vector: Vector, ones: Tensor) -> Tensor:
         return self.weigh(ones, vector)
@@ -182,8 +186,8 @@ class PerSampleWeight(AveragedWeight):
         def outputs(amount: Tensor) -> Tensor:
             waiting = {layer: iter(several) for layer, several in changes.items()}
             # The changes were computed for unmoved inputs. The derivative at amount 0 is exact all the same.
-            with hooked([*changes], lambda layer, _, outputs: outputs + scale(amount, next(waiting[layer]))):
-                return step.block(spared(step.block, step.inputs.detach()))
+            with forward_hooks([*changes], lambda layer, _, outputs: outputs + scale(amount, next(waiting[layer]))):
+                return step.block(copy_if_modified(step.block, step.inputs.detach()))
 
         return outputs
 
@@ -191,7 +195,7 @@ class PerSampleWeight(AveragedWeight):
 Space = AveragedWeight
 
 
-def of(method: Method) -> Space:
+def select_space(method: Method) -> Space:
     """Return the space of a method."""
     if method.space == "activity":
         return Activity(method.is_averaged)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 import torch
 from torch import Tensor
 
-from unlocked.forward_gradient.projection import widened
+from unlocked.forward_gradient.projection import upcast
 
 CHUNK = 2**18  # values that are converted to float64 at once
 
@@ -54,7 +54,7 @@ def principal_directions(rows: Tensor, cutoff: str = "rounding") -> Tensor:
     drops what `torch.linalg.pinv` does in float32: singular values below the largest times eps times the longer side.
     """
     least = smallest_singular_value(rows.dtype)
-    rows = widened(rows)
+    rows = upcast(rows)
     largest = torch.maximum(rows.amax(1, keepdim=True), -rows.amin(1, keepdim=True))
     if not largest.isfinite().all():  # a training that diverges must go on to its loss of nan
         return torch.full_like(rows[:1], torch.nan)

@@ -91,9 +91,11 @@ class Path:
         read = _read(node)
         for given in read:
             self._readers[given].append(node)
-        own = operator.attrgetter(node.target)(self.recording.whole) if node.op in ("get_attr", "call_module") else None
-        layers = list(own.modules()) if isinstance(own, nn.Module) else []
-        learns = isinstance(own, nn.Parameter) or any(layer._parameters for layer in layers)
+        attribute = (
+            operator.attrgetter(node.target)(self.recording.whole) if node.op in ("get_attr", "call_module") else None
+        )
+        layers = list(attribute.modules()) if isinstance(attribute, nn.Module) else []
+        learns = isinstance(attribute, nn.Parameter) or any(layer._parameters for layer in layers)
         names = " ".join([name, *(type(layer).__name__ for layer in layers)]).lower()
         is_random = any(word in names for word in ("drop", "rand", "draw", "bernoulli", "normal_"))
         changed = [node, *_changed_by(node)]
@@ -105,18 +107,19 @@ class Path:
 
     def _differentiated(self) -> set[fx.Node]:
         """Return the nodes that a gradient from the output may reach."""
-        found = {self.nodes[-1]}
+        reached = {self.nodes[-1]}
         for node in reversed(self.nodes):
-            if node in self.with_gradient and not found.isdisjoint([*self._readers[node], *_changed_by(node)]):
-                found.add(node)
-        return found
+            if node in self.with_gradient and not reached.isdisjoint([*self._readers[node], *_changed_by(node)]):
+                reached.add(node)
+        return reached
 
     def _entering(self, start: int, cut: str) -> int:
         """Return the place of the one tensor that crosses a cut. Raises `SettingError` if there is no such."""
         readers = {
             node: later
             for node in self.nodes[:start]
-            if node in self.of_inputs and (later := [one for one in self._readers[node] if self.places[one] >= start])
+            if node in self.of_inputs
+            and (later := [reader for reader in self._readers[node] if self.places[reader] >= start])
         }
         needed = [node for node in readers if node in self.with_gradient]
         if self.nodes[0] in needed and self._differentiated().isdisjoint(readers[self.nodes[0]]):
@@ -128,7 +131,7 @@ class Path:
         return self.places[next(node for node in (*needed, *first_called, *readers) if node in readers)]
 
 
-def divided(recording: Recording, cuts: Sequence[str], later: Sequence[set[str]]) -> Path:
+def divide_at_cuts(recording: Recording, cuts: Sequence[str], later: Sequence[set[str]]) -> Path:
     """Divide a recording at the cuts. Raises its error if it has one, and `SettingError` if it cannot be cut.
 
     If the module of a cut is skipped on this path, the cut is before any of the modules `later` for it.
@@ -177,8 +180,8 @@ def _inside(recording: Recording, module: str) -> Iterator[int]:
 def _start(recording: Recording, cut: str, later: set[str]) -> int:
     called = (place for place, node in enumerate(recording.nodes) if _modules([node]) & later)
     place = next(called, len(recording.nodes) - 1)
-    if (own := next(_inside(recording, cut), place + 1)) <= place:
-        return own
+    if (first_inside := next(_inside(recording, cut), place + 1)) <= place:
+        return first_inside
     for before in reversed(range(place)):  # the module is skipped, most likely because of the latest answer
         if "answer" in recording.nodes[before].meta:
             return before + 1

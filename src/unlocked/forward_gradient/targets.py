@@ -53,15 +53,15 @@ class Target:
         """Whether the target comes from auxiliary nets, which then learn from their own losses."""
         return self.uses_heads or self.uses_next
 
-    def made(self, whole: Tensor | None, own: Tensor | None, of_next: Tensor | None) -> Tensor:
-        """Return the target from the gradients of the net's loss, the block's own, and the next block's."""
+    def compute(self, whole: Tensor | None, own: Tensor | None, of_next: Tensor | None) -> Tensor:
+        """Return the target from gradients of the `whole` net's loss, the block's `own`, and that `of_next` block."""
         return self.function(whole, own, of_next) if self.uses_next else self.function(whole, own)
 
 
 TARGETS: dict[str, Target] = {}  # in order of registration
 
 
-def shown(entry: Any) -> tuple[tuple[object, str], ...]:
+def list_common_checks(entry: Any) -> tuple[tuple[object, str], ...]:
     """Return the checks that guesses and targets share, for `registry.check`: pairs (whether it is wrong, message)."""
     return (
         (not re.fullmatch(r"(#[0-9A-Fa-f]{6})?", str(entry.colour)), "needs a colour for figures, like #0072B2"),
@@ -92,7 +92,7 @@ def register(target: Target) -> None:
         "target",
         target.name,
         shipped,
-        *shown(target),
+        *list_common_checks(target),
         (len(losses) == 1, "must come from somewhere: uses_net, uses_heads, uses_next"),
         (target.loss not in losses, "needs as loss: net, head, next (one that it uses), or None"),
     )

@@ -34,12 +34,12 @@ def calls_in_order(model: nn.Module, children: Sequence[str], flattens: bool = T
 
     With `flattens`, the input of the last one has to be flattened. Raises `SettingError` if the model cannot be traced.
     """
-    for found in _in_both_modes(model, children[:1]):
-        every = [node for node in found[0].nodes if stretches.name_of(node) != "size"]
+    for recordings in _in_both_modes(model, children[:1]):
+        every = [node for node in recordings[0].nodes if stretches.name_of(node) != "size"]
         _, *nodes, _ = every
-        if len(found) > 1 or any(node.meta["no_grad"] or node.meta["checkpointed"] for node in nodes):
+        if len(recordings) > 1 or any(node.meta["no_grad"] or node.meta["checkpointed"] for node in nodes):
             return False
-        if not all([one for one in b.all_input_nodes if one in every] == [a] for a, b in pairwise(every)):
+        if not all([source for source in b.all_input_nodes if source in every] == [a] for a, b in pairwise(every)):
             return False
         if flattens and not (len(nodes) > 1 and stretches.name_of(nodes.pop(-2)) in ("flatten", "view", "reshape")):
             return False
@@ -56,8 +56,10 @@ def cut(model: nn.Module, at: Sequence[int | str]) -> list[nn.Module]:
     if not cuts:
         raise stretches.out_of_order(cuts)
     modes = _in_both_modes(model, cuts)
-    forward = Forward(model, cuts, stretches.later_modules([one for found in modes for one in found], cuts))
-    paths = [path for found in modes for path in forward.valid(iter(found))]
+    forward = Forward(
+        model, cuts, stretches.later_modules([recording for recordings in modes for recording in recordings], cuts)
+    )
+    paths = [path for recordings in modes for path in forward.valid(iter(recordings))]
     for lost in dict.fromkeys(lost for path in paths for lost in path.recording.lost):
         warnings.warn(f"{type(model).__name__}'s own forward {lost}, which the blocks do not", stacklevel=3)
     return [Part(forward, index, paths) for index in range(len(cuts) + 1)]
@@ -75,13 +77,13 @@ def _in_both_modes(model: nn.Module, cuts: Sequence[str]) -> list[list[Recording
     finally:
         for module, training in before.items():
             module.training = training
-    for found in modes:
-        if all(one.error for one in found):
-            error = max(found, key=lambda one: len(one.nodes)).error
+    for recordings in modes:
+        if all(one.error for one in recordings):
+            error = max(recordings, key=lambda one: len(one.nodes)).error
             assert error is not None
             right = f"has a forward that cannot be traced ({named(error)}): {REMEDY}"
             raise SettingError("model", type(model).__name__, right)
-    return [[one for one in found if one.error is None] for found in modes]
+    return [[one for one in recordings if one.error is None] for recordings in modes]
 
 
 @dataclass
@@ -100,7 +102,7 @@ class Forward:
         self.model = model
         self.cuts = cuts
         self.later = later
-        self.opened = recording.opened(model, cuts)
+        self.opened = recording.list_traced_modules(model, cuts)
         self.paths: list[tuple[tuple[Any, ...], Path]] = []  # with the settings under which they were recorded
         self.handed: dict[int, Progress] = {}  # keyed by the part that is next
 
@@ -125,10 +127,10 @@ class Forward:
         """Yield the recordings that can be cut. If there is none, raise the error of the first."""
         errors: list[Exception] = []
         count = 0
-        for one in recordings:
+        for recorded in recordings:
             count += 1
             try:
-                path = stretches.divided(one, self.cuts, self.later)
+                path = stretches.divide_at_cuts(recorded, self.cuts, self.later)
             except Exception as error:  # the model's own, or a `SettingError`
                 errors.append(error)
             else:
@@ -251,7 +253,7 @@ class Part(nn.Module):
 def _plain(value: Any) -> Any:
     """Return arguments with ordinary lists and dictionaries in place of the immutable ones of torch.fx."""
     if type(value) is fx.immutable_collections.immutable_dict:
-        return {key: _plain(one) for key, one in value.items()}
+        return {key: _plain(entry) for key, entry in value.items()}
     if type(value) is fx.immutable_collections.immutable_list:
         return [*map(_plain, value)]
     return tuple(map(_plain, value)) if type(value) is tuple else value

@@ -66,7 +66,7 @@ def decode(data: np.ndarray, length: int, bits: int) -> np.ndarray:
     return values.reshape(-1)[:length]
 
 
-def follow_(base: np.ndarray, one: np.ndarray, other: np.ndarray) -> bool:
+def move_base_(base: np.ndarray, one: np.ndarray, other: np.ndarray) -> bool:
     """Move a base by the mean of two differences to it, in place, if they are finite. Return whether they are."""
     with np.errstate(all="ignore"):
         middle = (one + other) * 0.5

@@ -58,8 +58,8 @@ class Disagreement:
         rows = torch.stack([self._one(mean, vector, slopes) for vector in vectors])
         loss, hessian, gauss_newton = rows.mean(0).tolist()
         names = ("worker_train_loss", "disagreement_hessian", "disagreement_gauss_newton", "loss_difference")
-        own = sum(float(value) for _, value, _ in slopes) / len(slopes)
-        return dict(zip(names, (loss, hessian, gauss_newton, loss - own), strict=True))
+        loss_of_mean = sum(float(value) for _, value, _ in slopes) / len(slopes)
+        return dict(zip(names, (loss, hessian, gauss_newton, loss - loss_of_mean), strict=True))
 
     def slope(self, mean: Tensor, batch: Batch) -> tuple[Tensor, Tensor, Tensor]:
         """Return a copy of `mean`, a batch's loss there, and its gradient, which can be differentiated again."""
@@ -75,16 +75,16 @@ class Disagreement:
             logits = self.logits(images)
             with torch.no_grad():
                 loss = cross_entropy(logits(vector), labels)
-                scores, moved = jvp(logits, (mean,), (away,))
+                logits, moved = jvp(logits, (mean,), (away,))
             (product,) = torch.autograd.grad(gradient, at, away, retain_graph=True)  # H d
-            total += torch.stack([loss, product @ away / 2, variance(scores, moved) / 2]).double().cpu()
+            total += torch.stack([loss, product @ away / 2, variance(logits, moved) / 2]).double().cpu()
         return total / len(self.batches)
 
 
-def variance(scores: Tensor, moved: Tensor) -> Tensor:
+def variance(logits: Tensor, moved: Tensor) -> Tensor:
     """Return `d^T G d`: the mean over samples of the variance of `moved` under the predicted probabilities.
 
-    `moved` (B, classes) is J d, where J is the Jacobian of the logits `scores` (B, classes).
+    `moved` (B, classes) is J d, where J is the Jacobian of the logits `logits` (B, classes).
     """
-    probability = scores.softmax(1)
+    probability = logits.softmax(1)
     return ((probability * moved.square()).sum(1) - (probability * moved).sum(1).square()).mean()

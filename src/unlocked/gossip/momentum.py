@@ -1,4 +1,4 @@
-"""The A²CiD² update (Nabli et al. 2023): its constants, the continuous mixing, and the averaging of two workers.
+"""The A²CiD² update (eq. 4 of Nabli et al. 2023): its constants, the continuous mixing, and the averaging.
 
 Each worker has parameters `x` and an auxiliary variable `x_tilde`, which start equal. Between events, mixing pulls the
 two towards each other. A gradient step moves both equally. An averaging moves `x` towards the peer's by the fraction
@@ -41,7 +41,7 @@ class Constants:
         """Return the constants of A²CiD² for a graph with the constants `chi1` and `chi2`, see `topology.chi`.
 
         They are `eta = 1/(2 sqrt(chi1 chi2))`, `alpha = 1/2` and `alpha_tilde = sqrt(chi1/chi2)/2`. `strength`
-        multiplies chi1 in both formulas; the paper uses 1.
+        multiplies chi1 in both formulas; the paper (proposition 3.6) uses 1.
         """
         for name, value in (("chi1", chi1), ("chi2", chi2), ("strength", strength)):
             if not (value > 0 and math.isfinite(value)):
@@ -51,7 +51,7 @@ class Constants:
 
     @classmethod
     def baseline(cls) -> Constants:
-        """Return the constants of gossip without momentum: plain averaging, `x_tilde` is never used."""
+        """Return the constants of gossip without momentum (eq. 6): plain averaging, `x_tilde` is never used."""
         return cls(0.0, 0.5, 0.5)
 
     @property
@@ -64,9 +64,13 @@ def mix_(x: Any, x_tilde: Any, eta: float, elapsed: Any) -> None:
     """Let `elapsed` units of time pass, which pulls `x` and `x_tilde` towards each other, in place.
 
     This is the exact solution of `d(x, x~) = eta (x~ - x, x - x~) dt`: `x += b (x~ - x)` and `x~ -= b (x~ - x)` with
-    `b = (1 - exp(-2 eta elapsed))/2`. The sum `x + x~` does not change.
+    `b = (1 - exp(-2 eta elapsed))/2`. It is the term in dt of eq. 4. The sum `x + x~` does not change.
 
-    `x` and `x_tilde` have the same shape. `elapsed` is a number >= 0, or a column (k, 1) for a stack (k, d).
+    Args:
+        x: Parameters (d,), or a stack of them (k, d).
+        x_tilde: The auxiliary variable, of the same shape.
+        eta: Rate of the mixing.
+        elapsed: A number >= 0, or a column (k, 1).
     """
     if isinstance(elapsed, (int, float)) and elapsed < 0:
         raise ValueError(f"time runs forward: elapsed = {elapsed}")
@@ -96,7 +100,14 @@ def add_(target: Any, value: Any, factor: Any) -> None:
 
 
 def average_(x: Any, x_tilde: Any, difference: Any, constants: Constants) -> None:
-    """Apply an averaging to one of its two workers, in place. `difference` is its x minus the peer's x."""
+    """Apply an averaging to one of its two workers, in place: the communication term of eq. 4.
+
+    Args:
+        x: Parameters (d,), or a stack of them (k, d).
+        x_tilde: The auxiliary variable, of the same shape.
+        difference: The worker's x minus the peer's.
+        constants: The constants of the method.
+    """
     add_(x, difference, -constants.alpha)
     if constants.momentum:
         add_(x_tilde, difference, -constants.alpha_tilde)
@@ -108,6 +119,12 @@ def communicate_(one: Side, other: Side, constants: Constants, dynamics: str = "
     With `dynamics="exact"`, both are first mixed up to now. The averaging then conserves the sum of their x and that of
     their x~. With `"released"`, as in the code released with the paper, each worker receives the peer's x from *before*
     the mixing and averages its own mixed x with it, so that the sums drift. Without momentum the two are the same.
+
+    Args:
+        one: A worker's x, x_tilde and the time since its last event.
+        other: The same of its peer.
+        constants: The constants of the method.
+        dynamics: `exact` or `released`.
     """
     (x_i, tilde_i, elapsed_i) = one
     (x_j, tilde_j, elapsed_j) = other
@@ -122,7 +139,15 @@ def communicate_(one: Side, other: Side, constants: Constants, dynamics: str = "
 
 
 def descend_(x: Any, x_tilde: Any, direction: Any, constants: Constants, rate: Any = 1.0) -> None:
-    """Subtract the step `rate * direction` from `x` and `x_tilde`, in place. `rate`: a number or a column (k, 1)."""
+    """Subtract the step `rate * direction` from `x` and `x_tilde`, in place: the gradient term of eq. 4.
+
+    Args:
+        x: Parameters (d,), or a stack of them (k, d).
+        x_tilde: The auxiliary variable, of the same shape.
+        direction: The gradient, or what the optimiser has made of it.
+        constants: The constants of the method.
+        rate: The learning rate: a number or a column (k, 1).
+    """
     add_(x, direction, -rate)
     if constants.momentum:
         add_(x_tilde, direction, -rate)

@@ -61,7 +61,7 @@ class Rule:
         """Let `time` pass, in mean durations of a gradient. Called before each of the worker's events."""
 
     def descend(self, direction: Tensor, lr: float) -> None:
-        """Make a step against `direction`, the gradient with SGD's momentum and weight decay."""
+        """Make a step of size `lr` against `direction`, the gradient with SGD's momentum and weight decay."""
         self.x.add_(direction, alpha=-lr)
 
     def send(self) -> Any:
@@ -75,7 +75,10 @@ class Rule:
 
 @register("acid")
 class Acid(Rule):
-    """One worker of A²CiD² (eq. 4 and algorithm 1), with the attributes `x_tilde` and `constants`."""
+    """One worker of A²CiD² (eq. 4 and algorithm 1), with the attributes `x_tilde` and `constants`.
+
+    It takes `x`, `graph`, `rate` and `rank` as `Rule` does.
+    """
 
     def __init__(self, x: Tensor, graph: nx.Graph, rate: float, rank: int) -> None:
         self.x = x

@@ -159,7 +159,9 @@ class _RoundRobin:
                 matched[j][free] = i
         # In the order in which they were found, the matchings of a dense graph would stay within small groups for long.
         later = seeding.generator(seed, "matchings").permutation(max(map(max, matched.values()))) + 1
-        self.turns = {worker: deque(own[k] for k in (0, *later) if k in own) for worker, own in matched.items()}
+        self.turns = {
+            worker: deque(matches[k] for k in (0, *later) if k in matches) for worker, matches in matched.items()
+        }
         self.waiting: set[int] = set()
 
     def partner_of(self, worker: int) -> int | None:

@@ -27,7 +27,7 @@ def sharpness(network: Disagreement, at: Tensor, batches: Sequence[Batch]) -> fl
 
     def product(direction: np.ndarray) -> np.ndarray:
         vector = torch.from_numpy(direction.ravel()).to(at)
-        rows = [torch.autograd.grad(gradient, own, vector, retain_graph=True)[0] for own, _, gradient in slopes]
+        rows = [torch.autograd.grad(gradient, leaf, vector, retain_graph=True)[0] for leaf, _, gradient in slopes]
         return torch.stack(rows).mean(0).double().cpu().numpy()
 
     hessian = LinearOperator((len(at), len(at)), matvec=product, dtype=np.float64)

@@ -89,14 +89,14 @@ class Engine:
         self, workers: np.ndarray, steps: list[int], elapsed: np.ndarray, rates: list[float], source: GradientSource
     ) -> None:
         rows = self._rows(workers)
-        x, x_tilde, m = (whole.index_select(0, rows) for whole in (self.x, self.x_tilde, self.m))
+        x, x_tilde, m = (matrix.index_select(0, rows) for matrix in (self.x, self.x_tilde, self.m))
         mix_(x, x_tilde, self.constants.eta, self._column(elapsed))
         read = x if self.read is self.x else self.read.index_select(0, rows)
         gradients, losses = source.stacked(workers.tolist(), steps, read)
         optim.momentum_(m, gradients, x, self.sgd.decay, self.sgd.momentum)
         descend_(x, x_tilde, m, self.constants, self._column(rates))
-        for whole, part in ((self.x, x), (self.x_tilde, x_tilde), (self.m, m)):
-            whole.index_copy_(0, rows, part)
+        for matrix, part in ((self.x, x), (self.x_tilde, x_tilde), (self.m, m)):
+            matrix.index_copy_(0, rows, part)
         if self.read is not self.x:
             self.read.index_copy_(0, rows, x)
         self.total += losses.double().sum()
@@ -152,7 +152,7 @@ class Engine:
         return torch.as_tensor(np.asarray(values), dtype=self.x.dtype, device=self.x.device)[:, None]
 
     def now(self, worker: int, time: float) -> tuple[Tensor, Tensor]:
-        """Return copies of a worker's x and x_tilde, mixed up to `time`. The worker itself does not change."""
+        """Return copies of a `worker`'s x and x_tilde, mixed up to `time`. The worker itself does not change."""
         x = self.x[worker].clone()
         x_tilde = self.x_tilde[worker].clone()
         mix_(x, x_tilde, self.constants.eta, time - float(self.last[worker]))
@@ -173,8 +173,8 @@ class Engine:
         return {name: torch.as_tensor(getattr(self, name)) for name in STATE}
 
     def restore(self, state: dict[str, Any]) -> None:
-        for name, own in self.state().items():
-            own.copy_(state[name])
+        for name, tensor in self.state().items():
+            tensor.copy_(state[name])
 
 
 def consensus(engine: Engine, time: float) -> tuple[Tensor, dict[str, float]]:

@@ -64,14 +64,14 @@ class Chain:
 
     def outputs(self, pieces: list[Tensor], images: Tensor) -> list[Tensor]:
         """Return the first layer's input (..., B, inputs) and every layer's output; the last output is the logits."""
-        found = [images.flatten(-3)]
+        activations = [images.flatten(-3)]
         for weight, bias, rectified in zip(pieces[::2], pieces[1::2], self.rectified, strict=True):
             if weight.ndim == 2:
-                features = torch.addmm(bias, found[-1], weight.mT)
+                features = torch.addmm(bias, activations[-1], weight.mT)
             else:
-                features = torch.baddbmm(bias[:, None], found[-1], weight.mT)
-            found.append(features.relu_() if rectified else features)
-        return found
+                features = torch.baddbmm(bias[:, None], activations[-1], weight.mT)
+            activations.append(features.relu_() if rectified else features)
+        return activations
 
     def gradient_(self, flat: Tensor, images: Tensor, labels: Tensor, out: Tensor) -> Tensor:
         """Write the gradient of the mean loss at `flat` (..., d) to `out` (..., d), and return that loss (...)."""

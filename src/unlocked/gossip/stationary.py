@@ -57,7 +57,10 @@ class Problem:
 
 @dataclass(frozen=True)
 class Spectrum:
-    """The eigenvalues of a graph's Laplacian at a communication rate."""
+    """The eigenvalues of a graph's Laplacian at a communication rate.
+
+    `Spectrum.of` computes its fields: the eigenvalues (`values`), their `shares`, the `rate`, and the graph's `chi`.
+    """
 
     values: Array  # distinct eigenvalues in ascending order; the first is 0
     shares: Array  # how often each occurs, as a fraction of all eigenvalues
@@ -66,7 +69,7 @@ class Spectrum:
 
     @classmethod
     def of(cls, graph: nx.Graph, rate: float = 1.0) -> Spectrum:
-        """Return the spectrum of a graph if each worker has `rate` communications per gradient."""
+        """Return the spectrum of a `graph` if each worker has `rate` communications per gradient."""
         values = np.linalg.eigvalsh(topology.laplacian(graph, rate))
         values[0] = 0.0
         distinct, counts = np.unique(np.round(values, 10), return_counts=True)
@@ -74,7 +77,13 @@ class Spectrum:
 
 
 def consensus_distance(spectrum: Spectrum, constants: Constants, problem: Problem) -> float:
-    """Return the stationary `1/n sum (x_i - x_mean)^2` along one direction; infinite if it grows without bound."""
+    """Return the stationary `1/n sum (x_i - x_mean)^2` along one direction; infinite if it grows without bound.
+
+    Args:
+        spectrum: Of the graph, from `Spectrum.of`.
+        constants: The constants of the method.
+        problem: The direction, and its SGD.
+    """
     values = spectrum.values
     shares = spectrum.shares
     gradient, averaging, mixing = dynamics(constants, problem)
@@ -85,12 +94,18 @@ def consensus_distance(spectrum: Spectrum, constants: Constants, problem: Proble
     spread = np.where(values > 0, problem.optima, 0.0)
     forced = forcing(drift, gradient, spread, shares, problem)
     edges = values[:, None, None] * np.outer(averaging, averaging)
-    moments = coupled(drift, gradient, edges, forced, shares, 2 * shares * values / spectrum.rate)
+    moments = solve_moments(drift, gradient, edges, forced, shares, 2 * shares * values / spectrum.rate)
     return math.inf if moments is None else float(shares[1:] @ moments[1:, 0, 0])
 
 
 def stability_limit(spectrum: Spectrum, constants: Constants, momentum: float = 0.0) -> float:
-    """Return the largest learning rate times curvature with a finite consensus distance. `momentum` is SGD's."""
+    """Return the largest learning rate times curvature with a finite consensus distance.
+
+    Args:
+        spectrum: Of the graph, from `Spectrum.of`.
+        constants: The constants of the method.
+        momentum: That of SGD.
+    """
     low = 0.0
     high = 8.0  # a single worker without SGD momentum is stable up to 2
     while high - low > 1e-3:
@@ -131,8 +146,8 @@ def forcing(drift: Array, gradient: Array, spread: Array, shares: Array, problem
     direction = gradient[:, 0] / problem.curvature
     mean = np.linalg.solve(drift, np.broadcast_to(a * direction[:, None], (*drift.shape[:2], 1)))[..., 0]  # mu
     pull = -a * outer(direction, mean) * spread[:, None, None] ** 2
-    own = np.einsum("l,lk->k", shares * spread**2, mean)  # E[b z] of one worker
-    cross = -a * np.outer(gradient @ own, direction)
+    correlation = np.einsum("l,lk->k", shares * spread**2, mean)  # E[b z] of one worker
+    cross = -a * np.outer(gradient @ correlation, direction)
     variance = problem.noise**2 + a**2 * (shares @ spread**2)
     return pull + pull.swapaxes(1, 2) + cross + cross.T + variance * np.outer(direction, direction)
 
@@ -142,7 +157,9 @@ def outer(one: Array, other: Array) -> Array:
     return one[..., :, None] * other[..., None, :]
 
 
-def coupled(drift: Array, gradient: Array, edges: Array, forced: Array, shares: Array, across: Array) -> Array | None:
+def solve_moments(
+    drift: Array, gradient: Array, edges: Array, forced: Array, shares: Array, across: Array
+) -> Array | None:
     """Return all M_l (modes, k, k), or None if there is no stationary state.
 
     Each M_l is linear in S and w, and these are means of all M_l. This gives one small linear system for S and w.

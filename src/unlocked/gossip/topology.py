@@ -69,8 +69,8 @@ def graph(
 
     def register(function: Build) -> Build:
         name = name_of("graph", function, GRAPHS, ("workers", "seed"))
-        made = function(least, 0)
-        if sorted(made) != list(range(least)) or not nx.is_connected(made):
+        smallest = function(least, 0)
+        if sorted(smallest) != list(range(least)) or not nx.is_connected(smallest):
             raise SettingError("graph", name, f"with {least} workers must be connected and over 0..{least - 1}")
         _set_look("graph", name, title, colour)
         GRAPHS[name] = Graph(title or name, function, least, lacks)
@@ -200,7 +200,12 @@ def edge_rates(graph: nx.Graph, rate: float = 1.0) -> dict[tuple[int, int], floa
 
 
 def laplacian(graph: nx.Graph, rate: float = 1.0) -> np.ndarray:
-    """Return `L = sum over edges of lambda_ij (e_i - e_j)(e_i - e_j)^T`, shape (n, n)."""
+    """Return `L = sum over edges of lambda_ij (e_i - e_j)(e_i - e_j)^T` (eq. 1), shape (n, n).
+
+    Args:
+        graph: A graph from `topology.build`.
+        rate: Averagings per worker and gradient.
+    """
     result = np.zeros((graph.number_of_nodes(),) * 2)
     rates = edge_rates(graph, rate)
     ends = np.array(list(rates), dtype=int).reshape(-1, 2)
@@ -215,6 +220,16 @@ def chi(graph: nx.Graph, rate: float = 1.0) -> tuple[float, float]:
 
     `chi1 = 1/lambda_2(L)` and `chi2 = max over edges of (e_i - e_j)^T L^+ (e_i - e_j) / 2`. Both scale with 1/rate, and
     chi2 <= chi1. Plain gossip approaches consensus at the rate 1/chi1, A²CiD² at the rate 1/sqrt(chi1 chi2).
+    These are eqs. 2 and 3 of the paper.
+
+    Args:
+        graph: A graph from `topology.build`.
+        rate: Averagings per worker and gradient.
+
+    Examples:
+        >>> from unlocked.gossip import topology
+        >>> [round(value) for value in topology.chi(topology.build("ring", 16))]
+        [13, 1]
     """
     try:  # imported here because it is slow to import, and settings modules use this file
         from scipy.linalg import eigh

@@ -15,9 +15,9 @@ from torch import Tensor
 
 from unlocked.errors import SettingError
 from unlocked.gossip import schedule, topology
-from unlocked.gossip.compression import bits_of, decode, encode, follow_, size_of
-from unlocked.gossip.distributed.ledger import wide
-from unlocked.gossip.distributed.start import check_numbers, network, plain
+from unlocked.gossip.compression import bits_of, decode, encode, move_base_, size_of
+from unlocked.gossip.distributed.ledger import to_float_array
+from unlocked.gossip.distributed.start import build_network, check_numbers, serialise_graph
 from unlocked.gossip.momentum import Constants, average_, mix_
 from unlocked.gossip.simulator import Engine, consensus
 from unlocked.gossip.workers import GradientSource
@@ -26,7 +26,7 @@ from unlocked.optim import Sgd
 Losses = Callable[[Tensor, Tensor], Tensor]  # (parameters (k, d), worker numbers (k,)) -> losses (k,)
 
 
-class Own(GradientSource):
+class CustomLoss(GradientSource):
     """Gradients of a custom function that returns the losses of several workers at once."""
 
     def __init__(self, losses: Losses) -> None:
@@ -41,25 +41,27 @@ class Own(GradientSource):
         return torch.autograd.grad(losses.sum(), x)[0], losses.detach()
 
 
-class Compressed(Engine):
-    """An engine whose workers exchange rounded differences to a base, as `AsyncGossip` does (see `compression`)."""
+class CompressedEngine(Engine):
+    """An engine whose workers exchange quantised deltas to a base, as `AsyncGossip` does (see `compression`)."""
 
     def __init__(self, start: Tensor, *arguments: Any, graph: nx.Graph, bits: int, **options: Any) -> None:
         super().__init__(start, *arguments, **options)
         self.bits = bits
         equal = [(min(i, j), max(i, j)) for i, j in graph.edges if torch.equal(start[i], start[j])]
-        self.bases = {edge: wide(start[edge[0]].cpu()).copy() for edge in equal}  # others start with exact vectors
+        self.bases = {
+            edge: to_float_array(start[edge[0]].cpu()).copy() for edge in equal
+        }  # others start with exact vectors
 
     def communicate(self, i: np.ndarray, j: np.ndarray, times: np.ndarray) -> None:
         for one, other, time in zip(i.tolist(), j.tolist(), times.tolist(), strict=True):
             for worker in (one, other):
                 mix_(self.x[worker], self.x_tilde[worker], self.constants.eta, time - float(self.last[worker]))
-            sent = [wide(self.x[worker].cpu()) for worker in (one, other)]
+            sent = [to_float_array(self.x[worker].cpu()) for worker in (one, other)]
             if (base := self.bases.get((one, other))) is None:
                 self.bases[one, other] = (sent[0] + sent[1]) / 2
             else:
-                sent = [decode(encode(own - base, self.bits), len(base), self.bits) for own in sent]
-                follow_(base, *sent)
+                sent = [decode(encode(vector - base, self.bits), len(base), self.bits) for vector in sent]
+                move_base_(base, *sent)
             difference = torch.from_numpy(sent[0] - sent[1]).to(self.x)
             average_(self.x[one], self.x_tilde[one], difference, self.constants)
             average_(self.x[other], self.x_tilde[other], -difference, self.constants)
@@ -67,7 +69,7 @@ class Compressed(Engine):
         self.averagings[i, j] += 1
 
 
-def achieved(graph: nx.Graph, rate: float, transfer: float) -> float:
+def achievable_rate(graph: nx.Graph, rate: float, transfer: float) -> float:
     """Return the rate at which the busiest worker's link is full, or `rate` if that is lower.
 
     An averaging occupies the links of both its workers for `transfer` gradient times.
@@ -116,6 +118,13 @@ def simulate(
 
     Raises:
         SettingError: If an argument or the shape of the losses is invalid.
+
+    Examples:
+        >>> import torch
+        >>> from unlocked.gossip import simulate
+        >>> x, distances = simulate(lambda x, _: (x - 1).square().sum(1), torch.zeros(8, 2), lr=0.1, steps=50)
+        >>> round(float(x.mean()), 2)
+        1.0
     """
     check_numbers(steps=steps)
     if start.dim() != 2 or len(start) < 2:
@@ -124,14 +133,14 @@ def simulate(
         raise SettingError("transfer", transfer, "must be a number of gradient times, at least 0")
     (workers, length) = start.shape
     bits = bits_of(compression)
-    built, _ = network(plain(graph), workers, rate, False, strength, seed)
-    rate = achieved(built, rate, transfer * (size_of(length, bits) / start[0].nbytes if bits else 1))
-    _, usual = network(plain(graph), workers, rate, momentum, strength, seed)
+    built, _ = build_network(serialise_graph(graph), workers, rate, False, strength, seed)
+    rate = achievable_rate(built, rate, transfer * (size_of(length, bits) / start[0].nbytes if bits else 1))
+    _, usual = build_network(serialise_graph(graph), workers, rate, momentum, strength, seed)
     events = schedule.poisson(built, rate, workers * steps, seed)
     rates = [lr] * int(events.gradients_per_worker().max())
     sgd = Sgd(0.0, torch.zeros_like(start[0]), rates)
-    source = Own(loss)
-    kind: Callable[..., Engine] = partial(Compressed, graph=built, bits=bits) if bits else Engine
+    source = CustomLoss(loss)
+    kind: Callable[..., Engine] = partial(CompressedEngine, graph=built, bits=bits) if bits else Engine
     engine = kind(start.clone(), constants or usual, sgd, dynamics="exact", batched=True, read_at_start=False)
     distances = []
     for part in events.cut([workers * (step + 1) for step in range(steps)]):

@@ -92,8 +92,8 @@ def copy_buffers_(model: nn.Module, buffers: dict[str, Tensor]) -> None:
 def in_bfloat16(model: nn.Module, images: Tensor) -> Tensor:
     """Return a model's logits (batch, classes) in float32, while its layers multiply in bfloat16."""
     with torch.autocast(images.device.type, torch.bfloat16):
-        scores: Tensor = model(images)
-    return scores.float()
+        logits: Tensor = model(images)
+    return logits.float()
 
 
 class Streams:
@@ -234,8 +234,8 @@ class Networks(GradientSource):
 
     def restore(self, buffers: Sequence[dict[str, Tensor]]) -> None:
         """Overwrite the workers' BatchNorm statistics."""
-        for own, kept in zip(self.statistics, buffers, strict=True):
-            for name, buffer in own.items():
+        for statistics, kept in zip(self.statistics, buffers, strict=True):
+            for name, buffer in statistics.items():
                 buffer.copy_(kept[name])
 
 
@@ -285,10 +285,10 @@ class Evaluator:
         """
         each = []
         test = self.data.test
-        for worker, (flat, own) in enumerate(zip(vectors, buffers, strict=True)):
+        for worker, (flat, statistics) in enumerate(zip(vectors, buffers, strict=True)):
             part = None if images is None else self._drawn(len(test), images, "test images of a worker", worker)
             bind(self.model, flat)
-            copy_buffers_(self.model, own)
+            copy_buffers_(self.model, statistics)
             each.append(evaluate.accuracy_and_loss(self.model, test, indices=part)[0])
         name = "worker_test_accuracy"
         return {f"{name}_mean": float(np.mean(each)), f"{name}_min": min(each), f"{name}_max": max(each), name: each}

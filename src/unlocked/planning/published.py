@@ -81,6 +81,7 @@ def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
     items = read_yaml(of)
     values = []
     for number, cells in csv_reader.read_rows(path, "published values", COLUMNS, ("value", "deviation")):
+        cells = cells | {key: cells[key].replace("AR-SGD", "all-reduce") for key in ("row", "column")}  # its old label
         try:
             values.append(
                 migrations.renumber_value(path.stem, check_value({name: cells[name] for name in COLUMNS}, items))

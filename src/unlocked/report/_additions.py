@@ -30,7 +30,7 @@ from unlocked.planning._selection import Selected
 from unlocked.planning.plan import Item
 from unlocked.report.sources import Sources
 
-_COLOURS = ("#7B3294", "#8C510A", "#01665E", "#C51B7D")  # none is that of a method of the papers
+_COLOURS = ("#7B3294", "#01665E", "#8C510A", "#C51B7D")  # none is that of a method of the papers
 _MARKERS = "Ds^vPX*"
 
 

@@ -68,7 +68,7 @@ OUTCOMES = {  # what the README calls the verdict on a claim that was judged
 }
 OPEN = claims.NOT_RUN
 MOST_OPEN = 2  # claims without a verdict that the README names
-ROUTE = ("asynchronous baseline", "A²CiD²", "backpropagation", "local guess, weights", "noise, weights")
+ROUTE = ("asynchronous baseline", "A²CiD²", "backpropagation", "local guess, weights", "random guess, weights")
 
 
 def _read_claims(sources: Sources) -> dict[str, list[Part]]:

@@ -36,7 +36,10 @@ FORWARD_METHODS: Mapping[str, Mapping[str, Any]] = {
     "local guess, activities": {"item": "table_3", "space": "activity", **_LOCAL},
 }
 _NOISE = {"item": "table_2", "guess": "random", "distribution": "gaussian"}
-NOISE = {"noise, weights": {"space": "weight", **_NOISE}, "noise, activities": {"space": "activity", **_NOISE}}
+NOISE = {
+    "random guess, weights": {"space": "weight", **_NOISE},
+    "random guess, activities": {"space": "activity", **_NOISE},
+}
 
 
 @dataclass(frozen=True)

@@ -62,7 +62,7 @@ def test_methods_side_by_side_are_those_on_the_ring_unless_they_name_a_graph() -
         for label, case in comparisons.compared(frames).items()
     }
     assert rows == {
-        "AR-SGD": [0.0],
+        "all-reduce": [0.0],
         "async. baseline, complete graph": [0.1],
         "async. baseline": [0.2],
         "A²CiD²": [0.5],

@@ -34,9 +34,9 @@ from unlocked.gossip.distributed import buffers, start
 from unlocked.gossip.distributed._edits import _total_norm
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
-from unlocked.gossip.distributed.parameters import ModelVectors, layout_of, real, trained
+from unlocked.gossip.distributed.parameters import ModelVectors, as_real, layout_of, list_trained
 from unlocked.gossip.distributed.rendezvous import interface_address
-from unlocked.gossip.distributed.steps import Steps, module_of
+from unlocked.gossip.distributed.steps import Steps, unwrap_model
 from unlocked.gossip.distributed.wire import _join_threads
 
 VERSION = 2  # format of `state_dict`; states of version 1 have no version number
@@ -45,9 +45,22 @@ _UNCLOSED: set[AsyncGossip] = set()
 
 
 class AsyncGossip:
-    """Averages a model with those of other workers while they train; see docs/async_gossip.md. Not thread-safe.
+    """Averages a model with those of other workers while they train. Not thread-safe.
 
+    This is algorithm 1 of [A²CiD²](https://arxiv.org/abs/2306.08289) for any model and optimiser.
     All ranks create it at the same time. With a single process, results are bit-identical to training without gossip.
+
+    Gossip averages the parameters that need a gradient, including the optimiser's outside the model. They may be tied,
+    complex, of different types and on several devices; x has the widest type. They must be dense; their gradients need
+    not be.
+
+    Other tensors stay local during training. At the start they get rank 0's values, and in `average_` and `mean`:
+
+    - Buffers and frozen parameters get the mean of the finite ones. Equal ones are not sent, so a frozen base model
+      costs no traffic.
+    - Integer and boolean buffers get the first worker's values.
+    - Sparse and quantised buffers always stay local, with a warning if they differ. So do all buffers of a module in
+      which one differs in shape or type, such as a cache.
 
     Args:
         model: the model that this worker trains. All workers start with rank 0's parameters and buffers.
@@ -57,8 +70,7 @@ class AsyncGossip:
         rate: mean number of averagings per worker and gradient that is aimed at; slow links deliver fewer.
         schedule: `regular`: every gradient makes the same number of averagings due, with the neighbours in turn.
             `poisson`: random numbers and partners, as in the paper's theory.
-        wait: whether steps wait for the averagings, while more than those of two gradients are due, so that
-            `rate` is delivered on any link.
+        wait: if True, `step` blocks when averagings are more than two steps behind. If False, the backlog is dropped.
         compression: bits per value between hosts: 16, 8 or 4. None sends exact values.
         momentum: whether to use the momentum of A²CiD²; False is plain gossip, without an auxiliary variable.
         strength: factor on the graph's constant chi1; below 1, the momentum is weaker.
@@ -69,10 +81,23 @@ class AsyncGossip:
         workers: final number of workers if some `join` later; None means the size of the group.
         every: number of steps whose total change is added to x at once, and which count as one gradient.
         outer: function that creates an optimiser for x, which gets the model's change as a gradient.
-        log: function that is called with the numbers in `statistics()` every `log_every` steps, e.g. `wandb.log`.
+        log: function that is called with the numbers in `statistics()`, e.g. `wandb.log`.
+        log_every: steps between two such calls.
 
     Raises:
         SettingError: if gossip cannot work with these arguments, or if they differ between ranks.
+
+    Examples:
+        >>> import torch
+        >>> from unlocked.gossip import AsyncGossip
+        >>> torch.distributed.init_process_group("gloo", rank=0, world_size=1, store=torch.distributed.HashStore())
+        >>> model = torch.nn.Linear(4, 1)
+        >>> with AsyncGossip(model, torch.optim.SGD(model.parameters(), lr=0.1)) as gossip:
+        ...     model(torch.ones(4)).backward()
+        ...     gossip.step()
+        ...     gossip.average_()  # returns the number of workers in the mean
+        1
+        >>> torch.distributed.destroy_process_group()
     """
 
     def __init__(
@@ -111,19 +136,19 @@ class AsyncGossip:
         self.timeout = start.seconds_of(timeout)
         self._every = every
         self._log = (log, log_every)
-        self._model = model = module_of(model, within)
-        parameters = trained(model, optimizer)
+        self._model = model = unwrap_model(model, within)
+        parameters = list_trained(model, optimizer)
         self._within = within
-        self._part = start.part_of(parameters, process_group, within)
-        settings: dict[str, Any] = {"graph": start.plain(graph), "rate": rate, "momentum": momentum}
+        self._part = start.rank_within(parameters, process_group, within)
+        settings: dict[str, Any] = {"graph": start.serialise_graph(graph), "rate": rate, "momentum": momentum}
         settings |= {"strength": strength, "seed": seed}
-        self._graph, constants = start.network(workers=workers or group.size, **settings)
+        self._graph, constants = start.build_network(workers=workers or group.size, **settings)
         more = {"workers": len(self._graph), "every": every, "compression": bits, "schedule": schedule}
         group.agree(model, parameters, settings | more)
         if within is not None:
             start.agree(model, parameters, settings, within)
         if self._part:  # only the first rank of a worker gossips
-            self._graph, constants = start.network(workers=1, **settings)
+            self._graph, constants = start.build_network(workers=1, **settings)
         self._vectors = ModelVectors(parameters, constants)
         self._vectors.layout = layout_of(parameters, model)
         if outer is not None and not self._part:
@@ -135,7 +160,7 @@ class AsyncGossip:
         self._distance = math.nan  # consensus distance in the last mean
         self._closing = self._sharing = self._is_reading = False
         self._joining = _guest is not None  # if so, its weights go into no mean
-        self._steps = Steps(model, optimizer, self._vectors, self._advance, within, self._grow)
+        self._steps = Steps(model, optimizer, self._vectors, self._after_step, within, self._grow)
         try:
             self._connect(group, rate, seed=seed, paced=wait, bits=bits, fixed_count=is_regular, in_turn=is_regular)
         except BaseException:
@@ -149,9 +174,9 @@ class AsyncGossip:
         alone = len(self._graph) == 1
         here = interface_address("lo" if alone else os.environ.get(start.INTERFACE, "lo"))
         channel, key = (None, b"") if alone else group.service(here)
-        own, rate = (0, 0.0) if alone else (self.rank, rate)
+        node, rate = (0, 0.0) if alone else (self.rank, rate)
         self._averaging = Averaging(
-            self._vectors, self._graph, own, rate=rate, key=key, timeout=self.timeout, **options
+            self._vectors, self._graph, node, rate=rate, key=key, timeout=self.timeout, **options
         )
         self._service: Client | None = None
         if channel is not None:
@@ -167,12 +192,13 @@ class AsyncGossip:
         Args:
             invitation: what `invitation()` returned on any worker.
             rank: rank of a worker that was lost or has not started yet.
-            model, optimizer: as for `AsyncGossip`.
+            model: as for `AsyncGossip`.
+            optimizer: likewise.
             options: `timeout`, `wait`, `outer`, `log` and `log_every`. Other settings are those of the training.
         """
         guest = start.Guest(invitation, rank, start.seconds_of(options.get("timeout", 60.0)))
         gossip = cls(model, optimizer, **{**guest.settings, **options}, _guest=guest)
-        gossip._become(gossip._mean_of("ask", None)[1])
+        gossip._reset_to(gossip._request_mean("ask", None)[1])
         gossip._joining = False
         return gossip
 
@@ -180,15 +206,15 @@ class AsyncGossip:
         """Return a string with which another process can `join`. Keep it secret: it gives access to the training."""
         return "" if self._service is None else self._service.invitation()
 
-    def step(self, make: Callable[[], Any] | None = None) -> Any:
+    def step(self, step_fn: Callable[[], Any] | None = None) -> Any:
         """Make the optimiser's step and start the averagings that are due. Return the result of the step.
 
-        `make` is a function that makes the step if `optimizer.step` does not, e.g. `lambda: scaler.step(optimizer)`.
+        `step_fn` makes the step if `optimizer.step` does not, e.g. `lambda: scaler.step(optimizer)`.
         Calling `optimizer.step()` directly has the same effect; after it, this method does nothing until there is a new
         gradient. It waits for averagings only with `wait`, after a load, and for at most 50 ms if steps outrun those on
         their own host.
         """
-        return self._steps.make(make)
+        return self._steps.make(step_fn)
 
     def _grow(self, parameters: list[Tensor]) -> None:
         """Average these parameters from now on, with the neighbours that train the same ones."""
@@ -207,22 +233,22 @@ class AsyncGossip:
 
         self._averaging.renew(change)
         if self._service is not None:
-            self._service.say("about", start.about(self._model, parameters))
+            self._service.say("about", start.describe_model(self._model, parameters))
 
-    def _advance(self, by_hand: bool) -> None:
+    def _after_step(self, by_hand: bool) -> None:
         """Handle a step of the optimiser. `by_hand` tells whether anything else has changed the model as well."""
         self._counts["steps"] += 1
         if self._counts["steps"] % self._every:
-            self._vectors.go_on(by_hand)
+            self._vectors.defer_step(by_hand)
             if self._averaging.frozen:
                 self._averaging.resume()
         else:
-            self._take_part(by_hand)
+            self._publish_step(by_hand)
         log, every = self._log
         if log is not None and self._counts["steps"] % every == 0:
             log({name: value for name, value in self.statistics().items() if isinstance(value, (int, float))})
 
-    def _take_part(self, by_hand: bool) -> None:
+    def _publish_step(self, by_hand: bool) -> None:
         """Add the model's change to x, start the averagings that are due, and copy the current x to the model."""
         now = time.perf_counter()
         if self._stepped is not None:  # the first gradient is not timed, because it often takes much longer
@@ -238,15 +264,15 @@ class AsyncGossip:
         if self._averaging.frozen:
             self._averaging.resume()
         self._averaging.after_step(lambda: self._vectors.step(by_hand))
-        self._show()
+        self._copy_to_model()
 
-    def _show(self) -> None:
+    def _copy_to_model(self) -> None:
         """Copy the current x to the model, on all ranks that train it together."""
         if self._within is not None:
             dist.broadcast(self._vectors.read, group=self._within, group_src=0)
             if self._part:
-                self._vectors.become(self._vectors.read)
-        self._vectors.show()
+                self._vectors.reset_to(self._vectors.read)
+        self._vectors.copy_to_model()
 
     def _wait(self, condition: Callable[[], Any], seconds: float | None = None) -> bool:
         """Wait until a condition holds, gossip has ended, or `seconds` are over. Return whether the condition holds."""
@@ -273,25 +299,25 @@ class AsyncGossip:
             if self._service is not None:
                 self._service.verdict = None  # discard the previous one
         try:
-            workers, mean = self._mean_of("share", timeout)
-            self._become(mean)
+            workers, mean = self._request_mean("share", timeout)
+            self._reset_to(mean)
         finally:
             with self._changed:
                 self._sharing = False
                 self._changed.notify_all()
         if self._within is None:
             return workers
-        self._show()
+        self._copy_to_model()
         start.equalise(self._model, self._vectors.parameters, self._within)
-        return int(start.gathered(workers, self._within)[0])
+        return int(start.all_gather(workers, self._within)[0])
 
-    def _become(self, mean: Result | None) -> None:
+    def _reset_to(self, mean: Result | None) -> None:
         """Set the model, x, x̃ and the buffers to a mean, unless it is None."""
         if mean is not None:
             self._averaging.forget()
-            self._vectors.become(torch.from_numpy(mean.x))
-            for own, value in mean.others:
-                buffers.overwrite(own, value)
+            self._vectors.reset_to(torch.from_numpy(mean.x))
+            for tensor, value in mean.others:
+                buffers.overwrite(tensor, value)
 
     def mean(self, timeout: float | timedelta | None = None) -> dict[str, Any]:
         """Return the model's `state_dict` with the means of parameters and buffers over all workers.
@@ -304,21 +330,21 @@ class AsyncGossip:
         self._steps.check()
         self._is_reading = True
         try:
-            _, mean = self._mean_of("ask", timeout)
+            _, mean = self._request_mean("ask", timeout)
             x = self._read_x() if mean is None else torch.from_numpy(mean.x)
         finally:
             with self._changed:
                 self._is_reading = False
         pieces = dict(zip(map(id, self._vectors.parameters), self._vectors.pieces(x), strict=True))
-        others = {} if mean is None else {id(own): value for own, value in mean.others}
+        others = {} if mean is None else {id(tensor): value for tensor, value in mean.others}
         state = self._model.state_dict(keep_vars=True)
-        for name, own in state.items():
-            if isinstance(own, Tensor) and not is_lazy(own):
-                state[name] = own.detach().clone()
-                if id(own) in pieces:
-                    real(state[name]).copy_(pieces[id(own)])
-                elif id(own) in others:
-                    buffers.overwrite(state[name], others[id(own)])
+        for name, tensor in state.items():
+            if isinstance(tensor, Tensor) and not is_lazy(tensor):
+                state[name] = tensor.detach().clone()
+                if id(tensor) in pieces:
+                    as_real(state[name]).copy_(pieces[id(tensor)])
+                elif id(tensor) in others:
+                    buffers.overwrite(state[name], others[id(tensor)])
         return state
 
     def _read_x(self) -> Tensor:
@@ -339,10 +365,10 @@ class AsyncGossip:
             if self._sharing and not self._averaging.settle():
                 raise TimeoutError("an exchange has not ended in time")
         with vectors.locked():
-            tensors = buffers.untrained(self._model, self._steps.watch.frozen)
+            tensors = buffers.list_untrained(self._model, self._steps.watch.frozen)
             return Sample(buffers.array_of(self._read_x()), vectors.layout, not self._joining, tensors)
 
-    def _mean_of(self, word: str, timeout: float | timedelta | None) -> tuple[int, Result | None]:
+    def _request_mean(self, word: str, timeout: float | timedelta | None) -> tuple[int, Result | None]:
         """Request a mean by the message `word`. Return its number of workers and values, or (1, None) on failure."""
         if (service := self._service) is None:
             return 1, None
@@ -392,7 +418,7 @@ class AsyncGossip:
         """Return this worker's x, x̃, counters, buffers and outer optimiser's state, to be saved with its model's."""
         with contextlib.suppress(SettingError):  # saving is possible even if training is not
             self._steps.check()
-        own = self._averaging
+        averaging = self._averaging
         vectors = self._vectors
         with vectors.locked():
             if vectors._later:
@@ -402,34 +428,34 @@ class AsyncGossip:
             x_tilde = vectors.x_tilde.clone() if vectors.constants.momentum else x
             ahead = vectors._preview(change, x, x_tilde)
             age = vectors.age()
-            counts = {**self._counts, "owed": own.owed}
-            peers = {"asked": {**own.asked}, "answered": {**own.answered}}
+            counts = {**self._counts, "owed": averaging.owed}
+            peers = {"asked": {**averaging.asked}, "answered": {**averaging.answered}}
         x = x.cpu()
         x_tilde = x_tilde.cpu() if vectors.constants.momentum else x
         rest: dict[str, Any] = {"model_norm": _total_norm(vectors._values())}
         if vectors.outer is not None:
             rest |= {"outer": copy.deepcopy(vectors.outer.state_dict()), "ahead": ahead.cpu()}
             vectors._reset_outer(change, rest["outer"]["state"])
-        saved = buffers.persistent(self._model)  # resuming restores them, as the start has copied rank 0's
-        rest["buffers"] = {name: own.detach().cpu().clone() for name, own in saved.items()}
+        saved = buffers.list_persistent(self._model)  # resuming restores them, as the start has copied rank 0's
+        rest["buffers"] = {name: buffer.detach().cpu().clone() for name, buffer in saved.items()}
         return {"version": VERSION, "x": x, "x_tilde": x_tilde, "age": age, "counts": counts, "peers": peers, **rest}
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
-        """Load a state from `state_dict`, on each rank its own, before the first step. The model receives x."""
+        """Load a `state` from `state_dict`, on each rank its own, before the first step. The model receives x."""
         vectors = self._vectors
-        own = self._averaging
+        averaging = self._averaging
         self._steps.check()
-        check(state, len(vectors.x))
+        check_state(state, len(vectors.x))
         counts = {**state["counts"]}
-        own.hold()  # no averagings until the first step
+        averaging.hold()  # no averagings until the first step
         with self._changed:
-            own.owed = counts.pop("owed")
+            averaging.owed = counts.pop("owed")
             self._counts = counts
-            own.asked = Counter(state["peers"]["asked"])
-            own.answered = Counter(state["peers"]["answered"])
-            own.skip(counts["steps"] // self._every)
-        own.forget()
-        vectors.become(state["x"])
+            averaging.asked = Counter(state["peers"]["asked"])
+            averaging.answered = Counter(state["peers"]["answered"])
+            averaging.skip(counts["steps"] // self._every)
+        averaging.forget()
+        vectors.reset_to(state["x"])
         vectors.replaced += 1
         if vectors.constants.momentum:
             vectors.restore(state["x"], state["x_tilde"], vectors.m)
@@ -439,7 +465,7 @@ class AsyncGossip:
             vectors.outer.load_state_dict(copy.deepcopy(state["outer"]))
             vectors.advance(state["ahead"])
         vectors._edits.saved_norm = state.get("model_norm", math.nan)
-        for name, buffer in buffers.persistent(self._model).items():
+        for name, buffer in buffers.list_persistent(self._model).items():
             value = state.get("buffers", {}).get(name)
             if value is not None and value.shape == buffer.shape and not buffer.is_meta:
                 buffers.overwrite(buffer, value)
@@ -479,7 +505,7 @@ def _end_threads() -> None:
 os.register_at_fork(after_in_child=_UNCLOSED.clear)
 
 
-def check(state: dict[str, Any], length: int) -> None:
+def check_state(state: dict[str, Any], length: int) -> None:
     """Raise `SettingError` unless `state_dict` of this or an earlier release returned `state`, for the same model."""
     if not {"x", "x_tilde", "counts"} <= {*state}:
         raise SettingError("state", ", ".join([*map(str, state)][:3]), "must be what AsyncGossip.state_dict() returned")

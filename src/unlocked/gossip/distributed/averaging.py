@@ -52,10 +52,19 @@ from torch import Tensor
 from unlocked import seeding
 from unlocked.errors import named
 from unlocked.gossip.distributed.exchange import Memory
-from unlocked.gossip.distributed.ledger import Ledger, wide
+from unlocked.gossip.distributed.ledger import Ledger, to_float_array
 from unlocked.gossip.distributed.streams import Answering, Offering, Stream, Turns
 from unlocked.gossip.distributed.vectors import Vectors
-from unlocked.gossip.distributed.wire import GONE, PROOF_SECONDS, Channel, admit, handshake, hang_up, read, start_thread
+from unlocked.gossip.distributed.wire import (
+    CONNECTION_ERRORS,
+    PROOF_SECONDS,
+    Channel,
+    admit,
+    handshake,
+    hang_up,
+    read,
+    start_thread,
+)
 from unlocked.gossip.schedule import _count_evenly, communications_owed
 
 LOG = logging.getLogger("unlocked.gossip")
@@ -67,11 +76,11 @@ NO = b"n"
 ERAS = 2**16  # the number in an `ASK` is that of the pair plus ERAS times the sender's `Vectors.era`
 AGAIN_MILLISECONDS = 1  # delay before the retry after a `BUSY`
 _GIVE_WAY = 0.05  # seconds after an averaging until which steps may pause for the next; no neighbour holds them longer
-SOONEST = 0.05  # seconds between two tries to reach a neighbour, at first
-LATEST = 2.0  # the same, at most
+MIN_RETRY_SECONDS = 0.05  # seconds between two tries to reach a neighbour, at first
+MAX_RETRY_SECONDS = 2.0  # the same, at most
 DIAL_SECONDS = 5.0  # limit of one try
-FADING = 0.9  # factor on a link's counts of made and dropped averagings, at each one that is made
-TELLING = 10  # dropped averagings from which a link's share is worth a warning
+COUNT_DECAY = 0.9  # factor on a link's counts of made and dropped averagings, at each one that is made
+DROPS_FOR_WARNING = 10  # dropped averagings from which a link's share is worth a warning
 
 
 @dataclass
@@ -82,9 +91,9 @@ class Delivery:
     dropped: float = 0.0
 
     def count(self) -> None:
-        """Count one that was made."""
-        self.made = FADING * self.made + 1
-        self.dropped = FADING * self.dropped
+        """Record a completed averaging and decay the older counts."""
+        self.made = COUNT_DECAY * self.made + 1
+        self.dropped = COUNT_DECAY * self.dropped
 
     @property
     def share(self) -> float:
@@ -163,7 +172,7 @@ class Averaging:
         self.listener: socket.socket | None = None
         self._weights = {peer: edge["weight"] for peer, edge in graph.adj[rank].items()}
         self.key = key
-        (self._memory, *self._where) = Memory.made(vectors.x, len(self._weights) + 1)
+        (self._memory, *self._where) = Memory.allocate(vectors.x, len(self._weights) + 1)
         self._cuda = torch.cuda.Stream(vectors.x.device) if vectors.x.is_cuda else None
         self._paced = paced
         self._bits = bits
@@ -247,10 +256,10 @@ class Averaging:
                     self._dialling.remove(peer)
                     return
             self._dial(place, DIAL_SECONDS)
-            pause = min(max(SOONEST, 2 * pause), LATEST)
+            pause = min(max(MIN_RETRY_SECONDS, 2 * pause), MAX_RETRY_SECONDS)
 
     def _dial(self, place: tuple[str, int], seconds: float) -> None:
-        with contextlib.suppress(*GONE):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             self._welcome(socket.create_connection(place, timeout=seconds), server=False)
 
     def missing(self, peers: set[int], seconds: float) -> list[int]:
@@ -263,22 +272,22 @@ class Averaging:
     def _welcome(self, sock: socket.socket, server: bool) -> None:
         """Make the handshake with a neighbour and start a thread that serves it. Close unauthenticated connections."""
         with self.changed:
-            own = self._where, self.vectors.layout, self.timeout
+            greeting = self._where, self.vectors.layout, self.timeout
         try:
-            channel, (peer, where, layout, timeout) = handshake(sock, self.key, self.rank, *own, server=server)
+            channel, (peer, where, layout, timeout) = handshake(sock, self.key, self.rank, *greeting, server=server)
             sock.settimeout(max(self.timeout, PROOF_SECONDS))
             with self._greeting[peer]:
-                if layout != own[1]:
+                if layout != greeting[1]:
                     with self.changed:  # no warning: workers unfreeze a layer at different times
                         self.failed |= {} if peer in self._links else {peer: "it trains other parameters"}
                     raise EOFError("the vectors do not match")
                 self._evict(peer)
                 link, greeted = self._greet(channel, peer, where)
                 with self.changed:
-                    if self._ended or self._renewing or own[0] is not self._where:
+                    if self._ended or self._renewing or greeting[0] is not self._where:
                         raise EOFError("the handshake is out of date")
                     self._begin(link, greeted, min(timeout, self.timeout) / 4)
-        except (*GONE, ValueError, KeyError):
+        except (*CONNECTION_ERRORS, ValueError, KeyError):
             sock.close()
 
     def _evict(self, peer: int) -> None:
@@ -297,7 +306,7 @@ class Averaging:
         with self.vectors.locked():
             old = self._ledgers.get(peer)
             nonce = secrets.token_hex(8)
-            base = wide(self.vectors.x.to("cpu", copy=True)) if self._bits and old is None else None
+            base = to_float_array(self.vectors.x.to("cpu", copy=True)) if self._bits and old is None else None
         checksum = None if base is None else zlib.crc32(base.data)
         channel.send("ledger", old and old.token, old and old.answers, nonce, checksum)
         _, token, answers, their_nonce, their_checksum = channel.receive()
@@ -369,7 +378,7 @@ class Averaging:
 
     def _advise(self, link: Link) -> None:
         """Say once that compression would help, if a link to another host works but delivers little."""
-        telling = link.delivery.made > 2 and link.delivery.dropped > TELLING and link.delivery.share < 0.5
+        telling = link.delivery.made > 2 and link.delivery.dropped > DROPS_FOR_WARNING and link.delivery.share < 0.5
         if telling and self._bits is None and not self._advised:
             self._advised = True
             advice = "compression=8 or compression=4 sends fewer bytes"
@@ -428,7 +437,7 @@ class Averaging:
                 self._evict(peer)
             change()
             self._memory.close()
-            self._memory, *self._where = Memory.made(self.vectors.x, len(self._weights) + 1)
+            self._memory, *self._where = Memory.allocate(self.vectors.x, len(self._weights) + 1)
             self._ledgers = {}
             self._renewing = False
 
@@ -527,13 +536,13 @@ class Averaging:
                 self._ask(link, fresh)
 
     def _ask(self, link: Link, fresh: bool = False) -> None:
-        with self.beside(), self.changed:
+        with self.cuda_stream_context(), self.changed:
             if waiting := self._asked_of(link):  # not cancelled in the meantime
                 self.vectors.offer(waiting.pair[0], fresh)
                 self._say(link, ASK, waiting.number + ERAS * self.vectors.era)
 
     @contextlib.contextmanager
-    def beside(self) -> Iterator[None]:
+    def cuda_stream_context(self) -> Iterator[None]:
         """Return a context in which GPU work runs in the gossip's CUDA stream; it does nothing on a CPU."""
         if self._cuda is None:
             yield
@@ -547,7 +556,7 @@ class Averaging:
         return self._waiting if self._waiting is not None and self._waiting.link is link else None
 
     def _say(self, link: Link, word: bytes, pair: int) -> None:
-        with contextlib.suppress(*GONE):  # the thread that serves the neighbour handles a lost connection
+        with contextlib.suppress(*CONNECTION_ERRORS):  # the thread that serves the neighbour handles a lost connection
             link.sock.sendall(word + pair.to_bytes(4, "little"))
 
     # Called by the thread that serves a neighbour
@@ -558,12 +567,12 @@ class Averaging:
         poll = select.poll()
         poll.register(link.sock, select.POLLIN)
         try:
-            with self.beside():
+            with self.cuda_stream_context():
                 if link.stream is not None:
                     link.stream.serve()
                 while not self._ended:
                     self._hear(link, poll)
-        except GONE as error:
+        except CONNECTION_ERRORS as error:
             reason = str(error) if isinstance(error, TimeoutError) else ""
         except KeyError:
             reason = "it sent an unknown message"
@@ -587,7 +596,7 @@ class Averaging:
                 self._spoilt[link.peer] = waiting.number
                 self.in_vain += 1
                 self.vectors.withdraw(waiting.pair[0])
-            self._reach(link.peer, SOONEST)
+            self._reach(link.peer, MIN_RETRY_SECONDS)
             self._next()
             self.changed.notify_all()
 
@@ -600,11 +609,11 @@ class Averaging:
             heard = read(link.sock, 5)
             word = heard[:1]
             pair = int.from_bytes(heard[1:], "little")
-            {ASK: self._was_asked, DONE: self._done, BUSY: self._busy, NO: self._no}[word](link, pair)
+            {ASK: self._on_request, DONE: self._on_done, BUSY: self._on_busy, NO: self._on_refusal}[word](link, pair)
         if link.crossed is not None and self._asked_of(link) is None:
             pair = link.crossed
             link.crossed = None
-            self._was_asked(link, pair)
+            self._on_request(link, pair)
         with self.changed:
             self.overhead_cpu += woken - begun
             self.useful_cpu += time.thread_time() - woken
@@ -614,7 +623,7 @@ class Averaging:
                 link.busy = False
                 self._next()
 
-    def _was_asked(self, link: Link, asked: int) -> None:
+    def _on_request(self, link: Link, asked: int) -> None:
         """Handle an `ASK`: answer it as soon as no other averaging is under way."""
         era, pair = divmod(asked, ERAS)
         with self.changed:
@@ -640,7 +649,7 @@ class Averaging:
         self._next()
         self.changed.notify_all()
 
-    def _done(self, link: Link, _pair: int) -> None:
+    def _on_done(self, link: Link, _pair: int) -> None:
         """Handle a `DONE`: complete the averaging that this worker started."""
         if (waiting := self._asked_of(link)) is None:
             return
@@ -654,19 +663,19 @@ class Averaging:
             self._next()
             self.changed.notify_all()
 
-    def _busy(self, link: Link, _pair: int) -> None:
+    def _on_busy(self, link: Link, _pair: int) -> None:
         """Handle a `BUSY`: retry after a short delay."""
-        self._refused(link)
+        self._cancel_request(link)
         link.busy = True
 
-    def _no(self, link: Link, _pair: int) -> None:
+    def _on_refusal(self, link: Link, _pair: int) -> None:
         """Handle a `NO`: try another neighbour later. As this can take long, drop due averagings beyond the backlog."""
         with self.changed:
-            if self._refused(link):
+            if self._cancel_request(link):
                 self._partner = -1
                 self._owed = min(self._owed, self._most_owed)
 
-    def _refused(self, link: Link) -> bool:
+    def _cancel_request(self, link: Link) -> bool:
         """Cancel the request to this neighbour. Return whether there was one."""
         with self.changed:
             if asked := self._asked_of(link) is not None:

@@ -15,23 +15,23 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked.gossip.distributed.means import Description
-from unlocked.gossip.distributed.parameters import local
+from unlocked.gossip.distributed.parameters import local_shard
 
 
-def untrained(model: nn.Module, frozen: Mapping[str, Tensor]) -> dict[str, Tensor]:
+def list_untrained(model: nn.Module, frozen: Mapping[str, Tensor]) -> dict[str, Tensor]:
     """Return a model's `frozen` parameters and its current buffers, by name."""
     named = [("", name, p) for name, p in frozen.items()]
     named += [(place, *buffer) for place, part in model.named_modules() for buffer in [*part._buffers.items()]]
     seen = set()
-    found = {}
+    by_name = {}
     for place, name, tensor in named:
         if tensor is not None and id(tensor) not in seen and not is_lazy(tensor):
             seen.add(id(tensor))
-            found[plain_name(place, name)] = tensor
-    return found
+            by_name[plain_name(place, name)] = tensor
+    return by_name
 
 
-def persistent(model: nn.Module) -> dict[str, Tensor]:
+def list_persistent(model: nn.Module) -> dict[str, Tensor]:
     """Return the buffers that are part of a model's `state_dict`, by name."""
     return {
         plain_name(place, name): tensor
@@ -54,17 +54,17 @@ def is_dense(tensor: Tensor) -> bool:
 
 def form_of(tensor: Tensor) -> str:
     """Return the dtype and shape of the part of a tensor that this process holds."""
-    own = local(tensor)
-    return f"{own.dtype} {'nested' if own.is_nested else [*own.shape]}"
+    shard = local_shard(tensor)
+    return f"{shard.dtype} {'nested' if shard.is_nested else [*shard.shape]}"
 
 
 def describe(tensor: Tensor) -> Description:
     """Return a tensor's dtype and shape, a checksum of its values, and whether it can be sent."""
-    own = local(tensor)
+    shard = local_shard(tensor)
     checksum = 0
-    for part in _contents(own):
-        checksum = zlib.crc32(raw(part).cpu().numpy().data, checksum)
-    return form_of(tensor), checksum, is_dense(own)
+    for part in _contents(shard):
+        checksum = zlib.crc32(as_bytes(part).cpu().numpy().data, checksum)
+    return form_of(tensor), checksum, is_dense(shard)
 
 
 def _contents(tensor: Tensor) -> list[Tensor]:
@@ -84,7 +84,7 @@ def _contents(tensor: Tensor) -> list[Tensor]:
     return [listed.indices(), listed.values()]
 
 
-def raw(tensor: Tensor) -> Tensor:
+def as_bytes(tensor: Tensor) -> Tensor:
     """Return the bytes of a dense tensor's values. They share its memory if it is contiguous."""
     flat = tensor.resolve_conj().resolve_neg().reshape(-1)
     return (flat if flat.stride() == (1,) else flat.clone(memory_format=torch.contiguous_format)).view(torch.uint8)
@@ -92,31 +92,31 @@ def raw(tensor: Tensor) -> Tensor:
 
 def array_of(tensor: Tensor) -> np.ndarray:
     """Return a flat copy of a dense tensor for a mean: numbers of at least 32 bits, or bytes if it has no mean."""
-    own = local(tensor)
-    if own.is_complex():
-        own = torch.view_as_real(own.resolve_conj())
-    if not own.is_floating_point():
-        return raw(own).to("cpu", copy=True).numpy()
-    wide = torch.float64 if own.dtype == torch.float64 else torch.float32
-    return own.to("cpu", wide, copy=True, memory_format=torch.contiguous_format).reshape(-1).numpy()
+    shard = local_shard(tensor)
+    if shard.is_complex():
+        shard = torch.view_as_real(shard.resolve_conj())
+    if not shard.is_floating_point():
+        return as_bytes(shard).to("cpu", copy=True).numpy()
+    wide = torch.float64 if shard.dtype == torch.float64 else torch.float32
+    return shard.to("cpu", wide, copy=True, memory_format=torch.contiguous_format).reshape(-1).numpy()
 
 
 def value_of(array: np.ndarray, like: Tensor) -> Tensor:
     """Undo `array_of`: return the values of an array in the shape of the tensor `like`."""
-    own = local(like)
+    shard = local_shard(like)
     flat = torch.from_numpy(array)
-    if own.is_complex():
-        return torch.view_as_complex(flat.view(*own.shape, 2))
-    return (flat if own.is_floating_point() else flat.view(own.dtype)).view(own.shape)
+    if shard.is_complex():
+        return torch.view_as_complex(flat.view(*shard.shape, 2))
+    return (flat if shard.is_floating_point() else flat.view(shard.dtype)).view(shard.shape)
 
 
 def overwrite(tensor: Tensor, value: Tensor) -> None:
     """Give a tensor new values, also if it was made in inference mode or by `expand`."""
-    own = local(tensor)
-    with torch.inference_mode(own.is_inference()), torch.no_grad():
-        if not is_dense(own):
+    shard = local_shard(tensor)
+    with torch.inference_mode(shard.is_inference()), torch.no_grad():
+        if not is_dense(shard):
             tensor.copy_(value)
-        elif any(size > 1 and not stride for size, stride in zip(own.shape, own.stride(), strict=True)):
-            tensor.data = value.to(own, copy=True)
+        elif any(size > 1 and not stride for size, stride in zip(shard.shape, shard.stride(), strict=True)):
+            tensor.data = value.to(shard, copy=True)
         else:
-            own.copy_(value)
+            shard.copy_(value)

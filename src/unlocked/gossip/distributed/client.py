@@ -18,10 +18,17 @@ from torch import Tensor
 
 from unlocked.errors import SettingError, named
 from unlocked.gossip.distributed import buffers
-from unlocked.gossip.distributed.averaging import DIAL_SECONDS, LATEST, LOG, Averaging
+from unlocked.gossip.distributed.averaging import DIAL_SECONDS, LOG, MAX_RETRY_SECONDS, Averaging
 from unlocked.gossip.distributed.means import Plan, Shown, Verdict
 from unlocked.gossip.distributed.reduction import Reduction
-from unlocked.gossip.distributed.wire import GONE, Channel, Stranger, handshake, limit_silence, start_thread
+from unlocked.gossip.distributed.wire import (
+    CONNECTION_ERRORS,
+    Channel,
+    Stranger,
+    handshake,
+    limit_silence,
+    start_thread,
+)
 
 SECONDS_BETWEEN_REPORTS = 0.1  # shortest interval between two reports of gradient times
 REFUSALS = 30  # tries to connect again after which the worker's rank is taken to belong to another process
@@ -55,7 +62,7 @@ def warn_apart(rank: int, names: Collection[str]) -> None:
 
 def welcome_on(channel: Channel) -> tuple[dict[str, Any], list[Any]] | None:
     """Ask the service to join. Return its settings and the workers' addresses, or None if it refuses this rank."""
-    with contextlib.suppress(*GONE):
+    with contextlib.suppress(*CONNECTION_ERRORS):
         channel.send("join")
         while (message := channel.receive())[0] != "welcome":
             pass
@@ -112,34 +119,34 @@ class Client:
 
     def say(self, *message: Any) -> None:
         """Send a message to the service. If the connection is lost, do nothing: the listening thread handles that."""
-        with contextlib.suppress(*GONE):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             self._channel.send(*message)
 
     def mean(self, word: str, seconds: float) -> tuple[Verdict, Result | None]:
         """Request a mean by `share` or `ask` (see `server`), and wait for it as long as the service answers."""
-        own = self._averaging
-        with own.changed:
-            if not own.changed.wait_for(lambda: self._connected or own.down, seconds):
+        averaging = self._averaging
+        with averaging.changed:
+            if not averaging.changed.wait_for(lambda: self._connected or averaging.down, seconds):
                 return Verdict("the gossip service is out of reach"), None
             self.verdict = None
             self._asked = self._asked + 1
             self._heard = time.monotonic()
-        self.say(word, self._asked, seconds, own.timeout)
+        self.say(word, self._asked, seconds, averaging.timeout)
         try:
-            while time.monotonic() < self._heard + 2 * own.timeout:
-                with own.changed:
-                    if own.changed.wait_for(lambda: self.verdict or own.down, own.timeout / 4):
+            while time.monotonic() < self._heard + 2 * averaging.timeout:
+                with averaging.changed:
+                    if averaging.changed.wait_for(lambda: self.verdict or averaging.down, averaging.timeout / 4):
                         break
                 self.say("ping")
         finally:
-            with own.changed:
+            with averaging.changed:
                 verdict = self.verdict
                 result = self._result
                 self._result = None
                 self._asked = self._asked + 1  # a later verdict is ignored
             if result is None:
                 self.say("withdraw")
-        return verdict or Verdict(own.down or "the gossip service does not answer"), result
+        return verdict or Verdict(averaging.down or "the gossip service does not answer"), result
 
     def notice(self, verdict: Verdict, missing: set[int], seconds: float) -> None:
         """Warn of workers that are newly `missing` from a mean, and once of each tensor that stays different."""
@@ -213,7 +220,7 @@ class Client:
                     self._heard = time.monotonic()
                     self._hear(*message)
                     self._averaging.changed.notify_all()
-        except GONE:
+        except CONNECTION_ERRORS:
             return ""
         except Exception as error:
             return named(error)
@@ -221,17 +228,17 @@ class Client:
 
     def _connect_again(self) -> str:
         """Try to reach the service until it answers. Return why gossip cannot go on, or "" on success."""
-        own = self._averaging
+        averaging = self._averaging
         pause = 0.0
         refusals = 0
         while refusals < REFUSALS and not self._closing.wait(pause):
-            pause = min(max(0.1, 2 * pause), LATEST)
+            pause = min(max(0.1, 2 * pause), MAX_RETRY_SECONDS)
             try:
                 sock = socket.create_connection(self._address, timeout=DIAL_SECONDS)
-                channel, _ = handshake(sock, own.key, own.rank, server=False)
+                channel, _ = handshake(sock, averaging.key, averaging.rank, server=False)
             except (ConnectionRefusedError, Stranger):
                 break
-            except GONE:
+            except CONNECTION_ERRORS:
                 continue
             limit_silence(sock)
             if (welcome := welcome_on(channel)) is not None:
@@ -304,7 +311,7 @@ class Client:
             arrays = [*map(buffers.array_of, tensors)]
             if [*map(buffers.form_of, tensors)] != [described[name][0] for name in plan.names]:
                 raise EOFError("a buffer has changed its size")
-            others = [(own, buffers.value_of(array, own)) for own, array in zip(tensors, arrays, strict=True)]
+            others = [(buffer, buffers.value_of(array, buffer)) for buffer, array in zip(tensors, arrays, strict=True)]
             spread = reduction.run(plan, [sample.x, *arrays], counts)
             with self._averaging.changed:
                 if attempt in self._reductions and (plan.back or plan.following is None):
@@ -361,8 +368,10 @@ def leave_to_parent() -> None:
     Otherwise they would stay open if this process outlives its parent, and other workers would not notice the loss.
     """
     for client in CLIENTS:
-        own = client._averaging
-        for sock in filter(None, (client._channel.sock, own.listener, *(link.sock for link in own._links.values()))):
+        averaging = client._averaging
+        for sock in filter(
+            None, (client._channel.sock, averaging.listener, *(link.sock for link in averaging._links.values()))
+        ):
             sock.close()
 
 

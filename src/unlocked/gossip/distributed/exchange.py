@@ -41,7 +41,7 @@ class Memory:
             self.handle = -1
 
     @classmethod
-    def made(cls, like: Tensor, pairs: int) -> tuple[Memory, str, str]:
+    def allocate(cls, like: Tensor, pairs: int) -> tuple[Memory, str, str]:
         """Allocate memory for a number of pairs of vectors like `like`.
 
         Returns the memory, the path at which peers can open it, and the random bytes at its start, in hexadecimal. Path
@@ -59,7 +59,7 @@ class Memory:
 
     @classmethod
     def opened(cls, like: Tensor, where: str, mark: str) -> Memory | None:
-        """Map a peer's memory, given the path and random bytes from `made`. Return None if it is not on this host."""
+        """Map a peer's memory, given the path and random bytes from `allocate`. Return None on another host."""
         if not where.startswith("/proc/"):
             return None
         try:

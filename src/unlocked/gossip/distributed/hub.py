@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from unlocked.gossip.distributed.wire import GONE, Channel
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, Channel
 
 
 class Hub:
@@ -38,7 +38,7 @@ class Hub:
     def serve(self, rank: int) -> None:
         """Handle a member's messages until its connection ends. A message of unknown type ends the connection."""
         channel = self.channels[rank]
-        with contextlib.suppress(*GONE):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             while True:
                 word, *values = channel.receive()
                 if word not in self.answers:
@@ -55,7 +55,7 @@ class Hub:
 
     def say(self, rank: int, *message: Any) -> None:
         """Send a message to a member. If the connection is lost, do nothing: `serve` handles that."""
-        with contextlib.suppress(*GONE):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             self.channels[rank].send(*message)
 
     def lose(self, rank: int, reason: str) -> None:

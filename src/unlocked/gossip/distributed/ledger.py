@@ -19,19 +19,19 @@ from unlocked.gossip import compression
 from unlocked.gossip.distributed.vectors import Vectors
 
 CHUNKS = 32  # of a vector, unless they would be smaller or larger than the following
-FEWEST = 2**12  # entries of a chunk; compressed, it also has so many bytes
-MOST = 2**18  # entries of a chunk
+MIN_CHUNK = 2**12  # entries of a chunk; compressed, it also has so many bytes
+MAX_CHUNK = 2**18  # entries of a chunk
 
 
 def spans_of(x: Tensor, bits: int | None) -> list[slice]:
     """Return the chunks of a vector. They are the same on all links."""
-    fewest = FEWEST * (2 if bits == 4 else 1)
-    size = min(max(-(-len(x) // CHUNKS), fewest), MOST)
+    fewest = MIN_CHUNK * (2 if bits == 4 else 1)
+    size = min(max(-(-len(x) // CHUNKS), fewest), MAX_CHUNK)
     size += -size % compression.BLOCK
     return [slice(start, min(start + size, len(x))) for start in range(0, max(1, len(x)), size)]
 
 
-def wide(values: Tensor) -> np.ndarray:
+def to_float_array(values: Tensor) -> np.ndarray:
     """Return a CPU tensor as an array of at least 32 bits per entry; without a copy if it has as many."""
     return values.to(torch.promote_types(values.dtype, torch.float32)).numpy()
 
@@ -93,10 +93,10 @@ class Ledger:
     def pack(self, chunk: int, exact: bool) -> np.ndarray:
         """Return the bytes to send for the current values of a chunk of x."""
         span = self.spans[chunk]
-        own = self.vectors.piece(span)
+        values = self.vectors.piece(span)
         if exact or not self.bits:
-            return own.view(torch.uint8).numpy()
-        return compression.encode(wide(own) - self._base[span], self.bits)
+            return values.view(torch.uint8).numpy()
+        return compression.encode(to_float_array(values) - self._base[span], self.bits)
 
     def apply(self, chunk: int, exact: bool, own: np.ndarray, theirs: np.ndarray, answering: bool) -> float:
         """Average a chunk, given the bytes that both ends have packed. Return their squared distance."""
@@ -109,7 +109,7 @@ class Ledger:
         if self.bits:
             if exact:
                 self._base[span] = 0
-            if compression.follow_(self._base[span], wide(sent), wide(received)) and exact:
+            if compression.move_base_(self._base[span], to_float_array(sent), to_float_array(received)) and exact:
                 self._unknown.discard(chunk)
         self.answers += 1
         if answering:

@@ -61,15 +61,15 @@ def compare(described: Sequence[Mapping[str, Description]]) -> tuple[list[str], 
 
     If a tensor differs in shape, as a cache may, the other tensors of its module may belong to it and stay as well.
     """
-    versions = {name: [own.get(name) for own in described] for own in described for name in own}
-    differing = {name: found for name, found in versions.items() if any(one != found[0] for one in found)}
+    versions = {name: [of_worker.get(name) for of_worker in described] for of_worker in described for name in of_worker}
+    differing = {name: copies for name, copies in versions.items() if any(copy != copies[0] for copy in copies)}
     uneven = {
-        name.rpartition(".")[0] for name, found in differing.items() if len({one and one[0] for one in found}) > 1
+        name.rpartition(".")[0] for name, copies in differing.items() if len({copy and copy[0] for copy in copies}) > 1
     }
     shared = [
         name
-        for name, found in differing.items()
-        if name.rpartition(".")[0] not in uneven and all(one and one[2] for one in found)
+        for name, copies in differing.items()
+        if name.rpartition(".")[0] not in uneven and all(copy and copy[2] for copy in copies)
     ]
     return shared, sorted(differing.keys() - {*shared})
 

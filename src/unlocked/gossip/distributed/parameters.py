@@ -29,12 +29,16 @@ from unlocked.gossip.distributed._edits import _Change, _Edits
 from unlocked.gossip.distributed.vectors import Vectors, copy
 from unlocked.gossip.momentum import Constants, average_, descend_
 
-ANEW = 0.1  # fraction of the parameters' norm above which a manual change counts as a replacement of the weights
-LONG = 2**23  # entries from which it pays to update the vectors and the model together; shorter ones stay cached
-APART = 60.0  # seconds for which a worker with replaced weights does not average with workers that have old ones
+REPLACEMENT_FRACTION = (
+    0.1  # fraction of the parameters' norm above which a manual change counts as a replacement of the weights
+)
+FUSED_LENGTH = (
+    2**23
+)  # entries from which it pays to update the vectors and the model together; shorter ones stay cached
+ERA_SECONDS = 60.0  # seconds for which a worker with replaced weights does not average with workers that have old ones
 
 
-def local(p: Tensor) -> Tensor:
+def local_shard(p: Tensor) -> Tensor:
     """Return the part of a parameter that this process holds: its shard with FSDP, otherwise all of it.
 
     Autograd does not record what is done with the result.
@@ -43,13 +47,15 @@ def local(p: Tensor) -> Tensor:
     return data.to_local() if hasattr(data, "to_local") else data
 
 
-def real(p: Tensor) -> Tensor:
-    """Return `local(p)` as real numbers: a complex parameter gets a last dimension of size 2."""
-    own = local(p)
-    return torch.view_as_real(own) if own.is_complex() else own
+def as_real(p: Tensor) -> Tensor:
+    """Return `local_shard(p)` as real numbers: a complex parameter gets a last dimension of size 2."""
+    shard = local_shard(p)
+    return torch.view_as_real(shard) if shard.is_complex() else shard
 
 
-def trained(model: nn.Module, optimizer: torch.optim.Optimizer, kept: Collection[Tensor] = frozenset()) -> list[Tensor]:
+def list_trained(
+    model: nn.Module, optimizer: torch.optim.Optimizer, kept: Collection[Tensor] = frozenset()
+) -> list[Tensor]:
     """Return the parameters to average: those of the model that need a gradient, then others of the optimiser.
 
     Those in the set `kept` count even if they are frozen. Raises `SettingError` if the model or the optimiser is not
@@ -60,7 +66,7 @@ def trained(model: nn.Module, optimizer: torch.optim.Optimizer, kept: Collection
     if not hasattr(optimizer, "param_groups"):
         raise SettingError("optimizer", type(optimizer).__name__, "must be a torch.optim.Optimizer of the model")
     names: dict[Tensor, str] = {p: name for name, p in model.named_parameters() if p.requires_grad or p in kept}
-    for number, p in enumerate(optimised(optimizer)):
+    for number, p in enumerate(list_optimised(optimizer)):
         if p.requires_grad or p in kept:
             names.setdefault(p, f"parameter {number} of the optimiser")
     if not names:
@@ -75,16 +81,16 @@ def _check_parameter(p: Tensor, name: str) -> None:
         raise SettingError("model", name, "has no shape yet: run a batch through the model first")
     if p.is_meta:
         raise SettingError("model", name, "has no values yet: move the model from the meta device first")
-    if p.layout != torch.strided or type(local(p)) is not Tensor:
+    if p.layout != torch.strided or type(local_shard(p)) is not Tensor:
         raise SettingError("model", name, "must be a dense parameter; its gradient may be sparse")
 
 
-def optimised(optimizer: torch.optim.Optimizer) -> list[Tensor]:
+def list_optimised(optimizer: torch.optim.Optimizer) -> list[Tensor]:
     """Return the parameters of an optimiser."""
     return [p for group in optimizer.param_groups for p in group["params"]]
 
 
-def frozen(model: nn.Module, known: Sequence[Tensor]) -> dict[str, Tensor]:
+def list_frozen(model: nn.Module, known: Sequence[Tensor]) -> dict[str, Tensor]:
     """Return the parameters of a model that are not averaged by gossip, by name."""
     averaged = {*known}
     return {name: p for name, p in model.named_parameters() if p not in averaged}
@@ -93,11 +99,13 @@ def frozen(model: nn.Module, known: Sequence[Tensor]) -> dict[str, Tensor]:
 def layout_of(parameters: Sequence[Tensor], model: nn.Module) -> str:
     """Return a digest that is equal for two workers if the entries of their vectors mean the same."""
     numbers = {p: number for number, p in enumerate(model.parameters())}
-    found: list[Any] = [numbers.get(p) for p in parameters]
-    for own in map(local, parameters):
-        strides = torch.empty_like(own, device="meta").stride()
-        found.append((own.dtype, [(size, step) for size, step in zip(own.shape, strides, strict=True) if size != 1]))
-    return hashlib.sha256(repr(found).encode()).hexdigest()[:16]
+    layout: list[Any] = [numbers.get(p) for p in parameters]
+    for shard in map(local_shard, parameters):
+        strides = torch.empty_like(shard, device="meta").stride()
+        layout.append(
+            (shard.dtype, [(size, step) for size, step in zip(shard.shape, strides, strict=True) if size != 1])
+        )
+    return hashlib.sha256(repr(layout).encode()).hexdigest()[:16]
 
 
 def copy_all(targets: Sequence[Tensor], values: Sequence[Tensor], alike: bool) -> None:
@@ -122,18 +130,18 @@ class Watch:
         self._known = known
         self._kinds = [(p.dtype, p.device) for p in known]
         self._parts = [part for m in self._model.modules() for part in (m._parameters, m._modules)]
-        self._all = [*self._model.parameters(), *optimised(self._optimizer)]
+        self._all = [*self._model.parameters(), *list_optimised(self._optimizer)]
         self._seen = self._state()
-        self.frozen = frozen(self._model, known)  # for other threads: during a gradient, FSDP swaps the parameters
+        self.frozen = list_frozen(self._model, known)  # for other threads: during a gradient, FSDP swaps the parameters
 
     def _state(self) -> list[Any]:
         """Return a list of objects that are identical (by `is`) as long as nothing has changed."""
         state: list[Any] = [value for part in self._parts for value in part.values()]
         state += [p.requires_grad for p in self._all]
         state += [kind for p in self._known for kind in (p.dtype, p.get_device())]
-        return state + optimised(self._optimizer)
+        return state + list_optimised(self._optimizer)
 
-    def grown(self) -> list[Tensor] | None:
+    def find_new_parameters(self) -> list[Tensor] | None:
         """Return the parameters to average if new ones are among them, otherwise None.
 
         Raises `SettingError` if known ones have changed their dtype or device.
@@ -145,14 +153,14 @@ class Watch:
             right = "must stay where AsyncGossip found them: move or convert a model before, not afterwards"
             raise SettingError("model", "its parameters", right)
         known = {*self._known}
-        if not known.issuperset(parameters := trained(self._model, self._optimizer, known)):
+        if not known.issuperset(parameters := list_trained(self._model, self._optimizer, known)):
             return parameters
         self.accept(self._known)
         return None
 
     def check(self) -> None:
         """Raise `SettingError` if new parameters are trained, or if known ones have changed their dtype or device."""
-        if self.grown() is not None:
+        if self.find_new_parameters() is not None:
             raise SettingError("model", "its trained parameters", "must be those that it had")
 
 
@@ -185,8 +193,8 @@ class ModelVectors(Vectors):
         self.m = self.read  # saves memory: the optimiser has its own momentum buffer
         self._own = self.pieces(self.x)
         self._given = self.pieces(self.read)
-        self._starts = [0, *accumulate(own.numel() for own in self._own)]  # of the parameters in a vector
-        self._written = False  # whether the last `step` has already done the work of `show`
+        self._starts = [0, *accumulate(piece.numel() for piece in self._own)]  # of the parameters in a vector
+        self._written = False  # whether the last `step` has already done the work of `copy_to_model`
         self._mark = self._marks()
         self._edits = _Edits()
         self._stepped = self._given  # the model's values after the last step
@@ -196,14 +204,14 @@ class ModelVectors(Vectors):
     def grow(self, parameters: list[Tensor]) -> None:
         """Average these parameters from now on. For those that are new, x and x_tilde start with the model's values."""
         with self.locked():
-            self.take()
+            self.apply_model_delta()
             self._mix()
-            old = [dict(zip(self.parameters, self.pieces(own), strict=True)) for own in (self.x, self.x_tilde)]
+            old = [dict(zip(self.parameters, self.pieces(vector), strict=True)) for vector in (self.x, self.x_tilde)]
             self.read = self._lay_out(parameters)
             self.x = self.read.clone()
             self.x_tilde = self.read.clone() if self.constants.momentum else self.x
-            for own, kept in zip((self.x, self.x_tilde), old, strict=True):
-                for p, piece in zip(parameters, self.pieces(own), strict=True):
+            for vector, kept in zip((self.x, self.x_tilde), old, strict=True):
+                for p, piece in zip(parameters, self.pieces(vector), strict=True):
                     piece.copy_(kept.get(p, piece))
             self._bind()
 
@@ -213,7 +221,7 @@ class ModelVectors(Vectors):
         return [part.as_strided(*place) for part, place in zip(parts, self._places, strict=True)]
 
     def _values(self) -> list[Tensor]:
-        return [*map(real, self.parameters)]
+        return [*map(as_real, self.parameters)]
 
     def _gathered(self) -> list[Tensor]:
         """Return the model's values on the device of x."""
@@ -223,7 +231,7 @@ class ModelVectors(Vectors):
         """Return a number that changes with every write to a parameter, except through `.data`."""
         return sum([p._version for p in self.parameters])
 
-    def touched(self) -> bool:
+    def is_edited(self) -> bool:
         """Return whether anything but the optimiser has changed the parameters since the last step.
 
         Between two averagings, weights that were replaced and restored do not count as changed.
@@ -232,7 +240,7 @@ class ModelVectors(Vectors):
             return False
         return not all(map(self._is_unchanged, range(len(self.parameters))))
 
-    def moved(self) -> bool:
+    def has_moved(self) -> bool:
         """Return whether the model's values differ from those that it last received."""
         return not all(torch.equal(old, new.to(old)) for old, new in zip(self._given, self._values(), strict=True))
 
@@ -245,7 +253,7 @@ class ModelVectors(Vectors):
         self._deferred = self.pieces(self._lead.data)  # unused between the outer optimiser's steps
         self.outer = outer([self._lead])
 
-    def go_on(self, by_hand: bool) -> None:
+    def defer_step(self, by_hand: bool) -> None:
         """Continue after an optimiser step that is not yet added to x. `by_hand` is as in `step`."""
         with self.changed:
             if by_hand:
@@ -261,7 +269,7 @@ class ModelVectors(Vectors):
         self._edits.end_step()
 
     def step(self, by_hand: bool = False) -> None:
-        """Add the model's change to x and x_tilde, then copy the new x to `read`. `show` has to follow.
+        """Add the model's change to x and x_tilde, then copy the new x to `read`. `copy_to_model` has to follow.
 
         `by_hand` says that the change is a load or an edit.
         """
@@ -278,9 +286,9 @@ class ModelVectors(Vectors):
                 self.step()
             else:
                 self._mix(copy, self.read)
-            self.show()
+            self.copy_to_model()
 
-    def take(self) -> None:
+    def apply_model_delta(self) -> None:
         """Add the model's change to x and x_tilde between two steps, without changing the model."""
         with self.locked():
             alone = self._alone()
@@ -324,14 +332,14 @@ class ModelVectors(Vectors):
 
     def _flats(self) -> list[Tensor]:
         """Return the memory of each parameter as a vector if `_exchange` can use them and is worth it, otherwise []."""
-        if not (self._alike and self.x.device.type == "cpu" and len(self.x) > LONG):
+        if not (self._alike and self.x.device.type == "cpu" and len(self.x) > FUSED_LENGTH):
             return []
         values = self._values()
-        memory = sorted((own.data_ptr(), own.nbytes) for own in values)
+        memory = sorted((value.data_ptr(), value.nbytes) for value in values)
         shared = any(start + size > following for (start, size), (following, _) in pairwise(memory))
-        if shared or any(own.stride() != strides for own, (_, strides) in zip(values, self._places, strict=True)):
+        if shared or any(value.stride() != strides for value, (_, strides) in zip(values, self._places, strict=True)):
             return []
-        return [own.as_strided((own.numel(),), (1,)) for own in values]
+        return [value.as_strided((value.numel(),), (1,)) for value in values]
 
     def _exchange(self, flats: list[Tensor], x: Tensor, x_tilde: Tensor, read: Tensor) -> None:
         """Add the model's change to a part of the vectors and copy the new x to the model, while they are cached."""
@@ -339,32 +347,32 @@ class ModelVectors(Vectors):
         stop = x.storage_offset() + len(x)
         numbers = range(bisect_right(self._starts, start) - 1, bisect_right(self._starts, stop - 1))
         if values := [flats[k][max(0, start - self._starts[k]) : stop - self._starts[k]] for k in numbers]:
-            given = read.split([len(own) for own in values])
+            given = read.split([len(value) for value in values])
             torch._foreach_sub_(given, values)
             self._descend(x, x_tilde, read)
             torch._foreach_copy_(values, given)
 
-    def ahead(self) -> Tensor:
+    def model_delta(self) -> Tensor:
         """Return the model's change since it last received x. It is not yet added to x."""
         now = torch.empty_like(self.read)
         copy_all(self.pieces(now), self._values(), self._alike)
         return now - self.read
 
     def advance(self, ahead: Tensor) -> None:
-        """Add a change that `ahead` returned to the model, which has received x. The next `step` adds it to x."""
+        """Add a change that `model_delta` returned to the model, which has received x. The next `step` adds it to x."""
         copy_all(self._values(), self.pieces(self.read + ahead.to(self.x)), self._alike)
         if ahead.any():
-            self.go_on(by_hand=False)
+            self.defer_step(by_hand=False)
 
     def _is_unchanged(self, index: int) -> bool:
         """Return whether a parameter has the values that the last step gave it."""
-        return torch.equal(self._stepped[index], real(self.parameters[index]).to(self.x))
+        return torch.equal(self._stepped[index], as_real(self.parameters[index]).to(self.x))
 
     def _count_load(self, index: int) -> bool:
         """Note that a parameter is about to be loaded. Return whether x may be replaced at the next step."""
         with self.locked():
             if self._is_stepping:
-                self.go_on(by_hand=False)
+                self.defer_step(by_hand=False)
             self._edits.count_load(index, self._is_unchanged(index))
             return bool(self._edits.loads)
 
@@ -375,7 +383,7 @@ class ModelVectors(Vectors):
             return False
         is_written = self._marks() != self._mark
         if self.outer is not None and not is_written:  # a sample, because writes through `.data` leave no mark
-            old, new = (torch.atleast_1d(p)[:1] for p in (self._stepped[-1], real(self.parameters[-1])))
+            old, new = (torch.atleast_1d(p)[:1] for p in (self._stepped[-1], as_real(self.parameters[-1])))
             is_written = not torch.equal(old, new.to(old))
         if edits.loads:
             return True
@@ -384,7 +392,11 @@ class ModelVectors(Vectors):
 
     def _find_change(self, is_final: bool = False) -> _Change:
         """Return what has happened to the model since the last step; see `_Edits.classify`."""
-        return _Change() if self._is_stepping else self._edits.classify(self._stepped, self._gathered(), ANEW, is_final)
+        return (
+            _Change()
+            if self._is_stepping
+            else self._edits.classify(self._stepped, self._gathered(), REPLACEMENT_FRACTION, is_final)
+        )
 
     def _apply(self, change: _Change, vectors: Iterable[Tensor]) -> None:
         """Make a change of the model in vectors like x; `read` comes last. Without `outer`, edits go with the step."""
@@ -439,9 +451,9 @@ class ModelVectors(Vectors):
     @property
     def era(self) -> int:
         """How often the weights were recently replaced. New weights are not averaged with a neighbour's old ones."""
-        return self._eras if time.monotonic() < self._begun + APART else 0
+        return self._eras if time.monotonic() < self._begun + ERA_SECONDS else 0
 
-    def show(self) -> None:
+    def copy_to_model(self) -> None:
         """Copy `read`, the x of the last step, to the model."""
         if not self._written:
             values = self._values()
@@ -462,12 +474,12 @@ class ModelVectors(Vectors):
     def withdraw(self, sent: Tensor) -> None:
         sent.fill_(math.nan)
 
-    def become(self, value: Tensor) -> None:
+    def reset_to(self, value: Tensor) -> None:
         """Set x, x_tilde, `read` and the model's parameters to `value`, as of now."""
         with self.locked():
-            for own in (self.x, self.x_tilde, self.read):
-                own.copy_(value)
+            for vector in (self.x, self.x_tilde, self.read):
+                vector.copy_(value)
             self.last = time.perf_counter()
             self._later.clear()
         self._written = False
-        self.show()
+        self.copy_to_model()

@@ -18,7 +18,16 @@ from queue import Empty, SimpleQueue
 import numpy as np
 
 from unlocked.gossip.distributed.means import Plan
-from unlocked.gossip.distributed.wire import GONE, admit, handshake, hang_up, read, recv_exact, send, start_thread
+from unlocked.gossip.distributed.wire import (
+    CONNECTION_ERRORS,
+    admit,
+    handshake,
+    hang_up,
+    read,
+    recv_exact,
+    send,
+    start_thread,
+)
 
 COUNT = struct.Struct("<I")  # before a chunk: workers in its mean
 SPREAD = struct.Struct("<d")  # after all chunks
@@ -80,7 +89,7 @@ class Reduction:
         """Add this worker's arrays to the mean if it `counts`. If it gets the result, that replaces their values.
 
         Returns the sum of squared distances of the first array from its mean, over the workers up to this one. Raises
-        one of `GONE` if a connection fails.
+        one of `CONNECTION_ERRORS` if a connection fails.
         """
         if plan.position % 2:  # neighbours in the chain take opposite orders, so that all connect in two steps
             before = self._accept(plan)
@@ -135,7 +144,7 @@ class Reduction:
                 recv_exact(after, chunk.view(np.uint8).data)
                 if before is not None:
                     send(before, chunk.view(np.uint8).data)
-        except GONE as error:
+        except CONNECTION_ERRORS as error:
             self.abort()
             returned.set_exception(error)
         else:
@@ -154,7 +163,7 @@ class Reduction:
         def welcome(sock: socket.socket) -> None:
             try:
                 self._arrivals.put(self._greet(sock, server=True))
-            except GONE:  # e.g. from somebody without the key
+            except CONNECTION_ERRORS:  # e.g. from somebody without the key
                 sock.close()
 
         self._listener.settimeout(1.0)  # not on all systems does `close` end a wait for connections

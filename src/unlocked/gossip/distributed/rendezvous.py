@@ -20,7 +20,7 @@ from datetime import timedelta
 import torch.distributed as dist
 
 from unlocked.errors import MachineError, SettingError
-from unlocked.gossip.distributed.wire import GONE, KEY, Channel, handshake, shared_key
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, Channel, handshake, shared_key
 
 LOOPBACK = "lo0" if sys.platform == "darwin" else "lo"
 START_SECONDS = 300.0  # time limit for all processes to connect: imports from a network file system can be slow
@@ -119,7 +119,7 @@ class Reception:
             self._listener.settimeout(left)
             try:
                 channel, (rank,) = handshake(self._listener.accept()[0], self.key, server=True)
-            except (*GONE, ValueError):
+            except (*CONNECTION_ERRORS, ValueError):
                 continue
             missing = missing - 1
             self.met = True
@@ -136,7 +136,7 @@ class Reception:
 
 def farewell(channel: Channel, *message: str) -> None:
     """Send a closing message, if the other end is still connected, and close the channel."""
-    with contextlib.suppress(*GONE):
+    with contextlib.suppress(*CONNECTION_ERRORS):
         channel.send(*message)
     channel.close()
 
@@ -158,7 +158,7 @@ def find(key: bytes, rank: int, seconds: float = START_SECONDS) -> tuple[str, in
         host, port = address.split()
         try:
             return host, int(port), connect(host, int(port), key, rank)
-        except GONE as error:
+        except CONNECTION_ERRORS as error:
             if not isinstance(error, ConnectionRefusedError):
                 raise lost(rank, host, error) from None
             if time.monotonic() > deadline:

@@ -40,12 +40,11 @@ from typing import IO, Any, cast
 from unlocked.errors import named
 from unlocked.gossip.distributed import means
 from unlocked.gossip.distributed.hub import Hub
-from unlocked.gossip.distributed.wire import GONE, admit, handshake, limit_silence, start_thread
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, admit, handshake, limit_silence, start_thread
 
-WORDS = ("timed", "share", "ask", "ping", "withdraw", "leave", "place", "about", "join")
-PATIENCE = 300.0  # seconds that all workers have to connect
+CONNECT_TIMEOUT = 300.0  # seconds that all workers have to connect
 TICK = 0.05  # seconds between two looks at the deadlines of unfinished means
-FAREWELL = 5.0  # seconds for which a service that has failed waits until the workers have heard of it
+SHUTDOWN_GRACE = 5.0  # seconds for which a service that has failed waits until the workers have heard of it
 
 
 class Service(Hub):
@@ -53,7 +52,17 @@ class Service(Hub):
 
     def __init__(self, key: bytes) -> None:
         super().__init__()
-        self.answers = {name: getattr(self, f"_{name}") for name in WORDS}
+        self.answers = {
+            "timed": self._on_step_time,
+            "share": self._on_share,
+            "ask": self._on_ask,
+            "ping": self._on_ping,
+            "withdraw": self._on_withdraw,
+            "leave": self._on_leave,
+            "place": self._on_place,
+            "about": self._on_about,
+            "join": self._on_join,
+        }
         self.answers |= {word: partial(self._reply, word) for word in ("shown", "done", "broken")}
         self.failure = ""
         self._key = key
@@ -67,7 +76,7 @@ class Service(Hub):
     def run(self, workers: int) -> None:
         """Direct the means until none of the workers is left, or the service has failed."""
         with self.changed:
-            self.changed.wait_for(lambda: len(self.channels) >= workers or self.failure, PATIENCE)
+            self.changed.wait_for(lambda: len(self.channels) >= workers or self.failure, CONNECT_TIMEOUT)
             while self.here and not self.failure:
                 for mean in self._means:
                     mean.advance(self.here, self.heard, time.monotonic())
@@ -86,7 +95,7 @@ class Service(Hub):
 
     def welcome(self, sock: socket.socket) -> None:
         """Make the handshake with a worker, then handle its messages until it disconnects."""
-        with contextlib.suppress(*GONE):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             channel, (rank,) = handshake(sock, self._key, server=True)
             limit_silence(sock)
             with self.changed:
@@ -107,13 +116,13 @@ class Service(Hub):
         while (message := queue.get()) and self._posts[rank] is queue:
             super().say(rank, *message)
 
-    def _timed(self, rank: int, gradients: int, seconds: float, share: float) -> None:
+    def _on_step_time(self, rank: int, gradients: int, seconds: float, share: float) -> None:
         self._times[rank] = (gradients, seconds)
         self._shares[rank] = share
         gradients, seconds = map(sum, zip(*self._times.values(), strict=True))
         self.say(rank, "unit", seconds / gradients, min(self._shares.values()))
 
-    def _leave(self, rank: int) -> None:
+    def _on_leave(self, rank: int) -> None:
         self.lose(rank, "ended")
 
     def lost(self, rank: int, reason: str) -> None:
@@ -128,15 +137,15 @@ class Service(Hub):
 
     # Workers that join later
 
-    def _place(self, rank: int, host: str, port: int) -> None:
+    def _on_place(self, rank: int, host: str, port: int) -> None:
         self._places[rank] = host, port
         for other in self.here - {rank}:
             self.say(other, "place", rank, host, port)
 
-    def _about(self, _rank: int, said: Any) -> None:
+    def _on_about(self, _rank: int, said: Any) -> None:
         self._said |= said
 
-    def _join(self, rank: int) -> None:
+    def _on_join(self, rank: int) -> None:
         for other in self.here - {rank}:
             self.say(other, "joined", rank)
         places = [(other, *self._places[other]) for other in self.here & self._places.keys()]
@@ -144,14 +153,14 @@ class Service(Hub):
 
     # Means
 
-    def _share(self, rank: int, request: int, seconds: float, timeout: float) -> None:
+    def _on_share(self, rank: int, request: int, seconds: float, timeout: float) -> None:
         gathering = [mean for mean in self._means if mean.sharing and mean.attempt < 0]
         if not gathering:  # the last one has begun: late workers form a mean of their own
             self._means.append(means.Mean(self.say, sharing=True))
         (gathering or self._means)[-1].add(rank, request, seconds, timeout, time.monotonic())
         self.changed.notify_all()
 
-    def _ask(self, rank: int, request: int, seconds: float, timeout: float) -> None:
+    def _on_ask(self, rank: int, request: int, seconds: float, timeout: float) -> None:
         self._means.append(means.Mean(self.say, sharing=False))
         self._means[-1].add(rank, request, seconds, timeout, time.monotonic())
         self.changed.notify_all()
@@ -162,10 +171,10 @@ class Service(Hub):
                 mean.hear(rank, word, value)
         self.changed.notify_all()
 
-    def _ping(self, rank: int) -> None:
+    def _on_ping(self, rank: int) -> None:
         self.say(rank, "pong")
 
-    def _withdraw(self, rank: int) -> None:
+    def _on_withdraw(self, rank: int) -> None:
         for mean in self._means:
             mean.withdraw(rank)
         self.changed.notify_all()
@@ -185,7 +194,7 @@ def main() -> None:
         service.fail(error)
     if service.failure:
         with service.changed:
-            service.changed.wait_for(lambda: not service.here, FAREWELL)
+            service.changed.wait_for(lambda: not service.here, SHUTDOWN_GRACE)
         sys.exit(f"the gossip service ends: {service.failure}")
 
 

@@ -25,8 +25,8 @@ from unlocked.gossip.distributed import buffers, rendezvous, server
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, warn_apart, welcome_on
 from unlocked.gossip.distributed.means import compare
-from unlocked.gossip.distributed.parameters import frozen, layout_of, local, real
-from unlocked.gossip.distributed.wire import GONE, KEY, Channel, Stranger, shared_key
+from unlocked.gossip.distributed.parameters import as_real, layout_of, list_frozen, local_shard
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, Channel, Stranger, shared_key
 from unlocked.gossip.momentum import Constants
 
 INTERFACE = "GLOO_SOCKET_IFNAME"  # environment variable of torch.distributed
@@ -52,14 +52,14 @@ def check_numbers(least: int = 1, **numbers: Any) -> None:
             raise SettingError(name, number, f"must be a whole number, at least {least}")
 
 
-def plain(graph: str | nx.Graph) -> Any:
+def serialise_graph(graph: str | nx.Graph) -> Any:
     """Return a graph in a form that can be sent as JSON: its name, or its edges as [i, j, {"weight": w}]."""
     if not isinstance(graph, nx.Graph):
         return graph
     return [[i, j, {"weight": weight}] for i, j, weight in nx.Graph(graph).edges(data="weight", default=1)]
 
 
-def of_own(edges: list[Any], workers: int) -> nx.Graph:
+def build_custom_graph(edges: list[Any], workers: int) -> nx.Graph:
     """Build a custom graph from the edges that `plain` returned.
 
     Raises `SettingError` if the graph does not connect exactly these workers, or if a weight is invalid.
@@ -72,7 +72,7 @@ def of_own(edges: list[Any], workers: int) -> nx.Graph:
     return built
 
 
-def network(
+def build_network(
     graph: str | list[Any], workers: int, rate: float, momentum: bool, strength: float, seed: int
 ) -> tuple[nx.Graph, Constants]:
     """Return the graph over all workers and the constants of A²CiD² on it. A ring of two workers is a pair.
@@ -85,7 +85,7 @@ def network(
         if not isinstance(value, Real):
             raise SettingError(name, value, "must be a number")
     if isinstance(graph, list):
-        built = of_own(graph, workers) if workers > 1 else nx.path_graph(2)
+        built = build_custom_graph(graph, workers) if workers > 1 else nx.path_graph(2)
     else:
         small = workers == 1 or (graph, workers) == ("ring", 2)
         name = "path" if small and choose("graph", graph, topology.GRAPHS) else graph
@@ -95,7 +95,7 @@ def network(
     return (built, constants) if workers > 1 else (nx.empty_graph(1), Constants.baseline())
 
 
-def part_of(parameters: list[Tensor], group: dist.ProcessGroup | None, within: dist.ProcessGroup | None) -> int:
+def rank_within(parameters: list[Tensor], group: dist.ProcessGroup | None, within: dist.ProcessGroup | None) -> int:
     """Return this process's rank in `within`, the group that trains one worker's model together, or 0 without a group.
 
     Raises `SettingError` if `group`, whose ranks gossip with each other, contains several ranks of one worker.
@@ -111,7 +111,7 @@ def part_of(parameters: list[Tensor], group: dist.ProcessGroup | None, within: d
     return 0 if within is None else dist.get_rank(within)
 
 
-def gathered(own: Any, group: dist.ProcessGroup | None) -> list[Any]:
+def all_gather(own: Any, group: dist.ProcessGroup | None) -> list[Any]:
     """Return the values of `own` from all ranks, in the order of the ranks."""
     told: list[Any] = [None] * dist.get_world_size(group)
     dist.all_gather_object(told, own, group=group)
@@ -123,7 +123,7 @@ def agree(model: nn.Module, parameters: list[Tensor], settings: Any, group: dist
 
     Raises `SettingError` for a rank that differs from rank 0.
     """
-    told = gathered(((settings, layout_of(parameters, model)), socket.gethostname()), group)
+    told = all_gather(((settings, layout_of(parameters, model)), socket.gethostname()), group)
     for rank, (theirs, host) in enumerate(told):
         if theirs != told[0][0]:
             raise SettingError(
@@ -141,8 +141,8 @@ def agree(model: nn.Module, parameters: list[Tensor], settings: Any, group: dist
 
 def equalise(model: nn.Module, parameters: list[Tensor], group: dist.ProcessGroup | None) -> None:
     """Copy rank 0's buffers and frozen parameters to the ranks that have other values; warn of any that must stay."""
-    tensors = buffers.untrained(model, frozen(model, parameters))
-    names, apart = compare(gathered({name: buffers.describe(own) for name, own in tensors.items()}, group))
+    tensors = buffers.list_untrained(model, list_frozen(model, parameters))
+    names, apart = compare(all_gather({name: buffers.describe(tensor) for name, tensor in tensors.items()}, group))
     for name in names:
         _broadcast(tensors[name], group, parameters[0])
     if apart and dist.get_rank(group) == 0:
@@ -151,11 +151,11 @@ def equalise(model: nn.Module, parameters: list[Tensor], group: dist.ProcessGrou
 
 def _broadcast(tensor: Tensor, group: dist.ProcessGroup | None, beside: Tensor) -> None:
     """Copy rank 0's tensor to all ranks: as bytes and on the device of `beside`, which any backend can send."""
-    own = local(tensor)
-    if own.numel():
-        data = buffers.raw(own).to(beside.device, copy=True)
+    shard = local_shard(tensor)
+    if shard.numel():
+        data = buffers.as_bytes(shard).to(beside.device, copy=True)
         dist.broadcast(data, group=group, group_src=0)
-        buffers.overwrite(tensor, data.view(own.dtype).view(own.shape))
+        buffers.overwrite(tensor, data.view(shard.dtype).view(shard.shape))
 
 
 def channel_to(host: str, port: int, key: bytes, rank: int, invited: bool = False) -> Channel:
@@ -164,7 +164,7 @@ def channel_to(host: str, port: int, key: bytes, rank: int, invited: bool = Fals
         return rendezvous.connect(host, port, key, rank)
     except Stranger:
         raise SettingError(KEY, "this rank's", "must be the same on all ranks: the service has another") from None
-    except GONE as error:
+    except CONNECTION_ERRORS as error:
         if invited:
             right = f"nobody answers ({error}): the training is over, or this machine has no way there"
             raise SettingError("invitation", f"{host}:{port}", right) from None
@@ -191,7 +191,7 @@ class Group:
 
     def agree(self, model: nn.Module, parameters: list[Tensor], settings: Any) -> None:
         """Check that all ranks have the same settings, and copy rank 0's model to all."""
-        self._about = settings | about(model, parameters)
+        self._about = settings | describe_model(model, parameters)
         agree(model, parameters, settings, self._group)
 
     def service(self, here: str) -> tuple[Channel, bytes]:
@@ -201,7 +201,7 @@ class Group:
         if self.rank == 0:
             key = secrets.token_bytes(32)
             port = server.start(self.size, here, _derive_key(key))
-        (first, key, port), *_ = gathered((here, key, port), self._group)
+        (first, key, port), *_ = all_gather((here, key, port), self._group)
         key = _derive_key(key)
         return channel_to(first, port, key, self.rank), key
 
@@ -211,7 +211,7 @@ class Group:
         service.announce(port)
         if self.rank == 0:
             service.say("about", self._about)
-        places = dict(enumerate(gathered((here, port), self._group)))
+        places = dict(enumerate(all_gather((here, port), self._group)))
         for peer, place in places.items():
             averaging.locate(peer, place)
         if missing := averaging.missing({*places}, averaging.timeout):
@@ -255,8 +255,8 @@ class Guest:
 
     def agree(self, model: nn.Module | None, parameters: list[Tensor], _settings: Any) -> None:
         """Check that the model has as many trained parameters as the others'. It gets their values later."""
-        if (own := length(parameters)) != self._length:
-            raise SettingError("model", f"{own} to train", f"must be the other workers', which trains {self._length}")
+        if (count := length(parameters)) != self._length:
+            raise SettingError("model", f"{count} to train", f"must be the other workers', which trains {self._length}")
         if model is not None and layout_of(parameters, model) != self._layout:
             raise SettingError("model", "its parameters", "must have the other workers' shapes, types and strides")
 
@@ -273,11 +273,11 @@ class Guest:
         return {*self._places, self.rank}
 
 
-def about(model: nn.Module, parameters: list[Tensor]) -> dict[str, Any]:
+def describe_model(model: nn.Module, parameters: list[Tensor]) -> dict[str, Any]:
     """Return what a worker that joins has to know of the model."""
     return {"parameters": length(parameters), "layout": layout_of(parameters, model)}
 
 
 def length(parameters: list[Tensor]) -> int:
     """Return the number of values in x."""
-    return sum(p.numel() for p in map(real, parameters))
+    return sum(p.numel() for p in map(as_real, parameters))

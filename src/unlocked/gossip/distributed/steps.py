@@ -19,7 +19,7 @@ from torch.optim.optimizer import register_optimizer_step_pre_hook
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed._edits import _hook_loads
 from unlocked.gossip.distributed.averaging import LOG, Averaging
-from unlocked.gossip.distributed.parameters import ModelVectors, Watch, optimised
+from unlocked.gossip.distributed.parameters import ModelVectors, Watch, list_optimised
 
 PARALLEL = "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"
 _OPEN: set[Steps] = set()
@@ -66,7 +66,7 @@ class Steps:
         self._used: tuple[Tensor, Tensor, int] | None = None
         self._is_loops = True  # the training loop may call `optimizer.step()` itself, as far as is known
         self._hooks: list[Any] = []
-        if (hooked := with_hooks(optimizer)) is not None:
+        if (hooked := unwrap_optimizer(optimizer)) is not None:
             for hook in [*hooked._optimizer_step_post_hooks.values()]:  # of an earlier AsyncGossip that was not closed
                 if isinstance(older := getattr(hook, "__self__", None), Steps):
                     older.close()
@@ -96,7 +96,7 @@ class Steps:
     def _accept_change(self, is_final: bool = False) -> None:
         """Bring what was loaded or edited since the last step to the vectors."""
         if self._averaging is None:
-            self._by_hand = self._vectors.touched()
+            self._by_hand = self._vectors.is_edited()
         elif is_final or self._vectors._needs_comparison():
             change = self._vectors._find_change(is_final)
             if change.loaded:
@@ -106,7 +106,7 @@ class Steps:
     def _before_any_step(self, optimizer: torch.optim.Optimizer) -> None:
         """Let the step begin with the first of the model's optimisers."""
         is_other = not (optimizer is self._hooked or self._inside or self._vectors._is_stepping)
-        if is_other and not self._known.isdisjoint(map(id, optimised(optimizer))):
+        if is_other and not self._known.isdisjoint(map(id, list_optimised(optimizer))):
             self._accept_change()
             self._vectors._is_stepping = True
 
@@ -119,7 +119,7 @@ class Steps:
             return None
         if not (make is None or callable(make)):
             shown = make if isinstance(make, (int, float)) else type(make).__name__
-            raise SettingError("make", shown, "must be a function that makes the optimiser's step")
+            raise SettingError("step_fn", shown, "must be a function that makes the optimiser's step")
         self.begin()
         before = self._made
         self._inside = True
@@ -127,15 +127,15 @@ class Steps:
             result = (make or self._optimizer.step)()
         finally:
             self._inside = False
-        if make and self._hooks and self._made == before and result is not None and not self._vectors.moved():
+        if make and self._hooks and self._made == before and result is not None and not self._vectors.has_moved():
             right = "made no step; a closure belongs in the optimiser's: step(lambda: optimizer.step(closure))"
-            raise SettingError("make", getattr(make, "__name__", make), right)
+            raise SettingError("step_fn", getattr(make, "__name__", make), right)
         self._after(self._by_hand)
         return result
 
     def check(self) -> None:
         """Follow a change of the set of trained parameters. Raise `SettingError` if that is not possible."""
-        if (parameters := self.watch.grown()) is not None:
+        if (parameters := self.watch.find_new_parameters()) is not None:
             self._grow(parameters)
             self.watch.accept(parameters)
             if self._averaging is not None and self in _OPEN:
@@ -151,8 +151,12 @@ class Steps:
         self._accept_change()
         if not self._guarded:
             self._guarded = True
-            around = [one for one in wrappers(self._vectors.parameters) if one.process_group is not self._within]
-            self._hooks += [one.register_forward_pre_hook(refuse) for one in around]
+            around = [
+                wrapper
+                for wrapper in find_ddp_wrappers(self._vectors.parameters)
+                if wrapper.process_group is not self._within
+            ]
+            self._hooks += [wrapper.register_forward_pre_hook(refuse) for wrapper in around]
 
     def _begins(self, *_: object) -> None:
         if not self._inside:
@@ -199,17 +203,17 @@ def entries(gradient: Tensor) -> Tensor:
 
 def has_gradient(p: Tensor) -> bool:
     """Return whether a parameter has a gradient that is not zero, including the shards on other ranks."""
-    found: Any = None if p.grad is None else entries(p.grad).any()
-    return bool(found.full_tensor() if hasattr(found, "full_tensor") else found)
+    answer: Any = None if p.grad is None else entries(p.grad).any()
+    return bool(answer.full_tensor() if hasattr(answer, "full_tensor") else answer)
 
 
 def is_finite(p: Tensor) -> bool:
     """Return whether a parameter's gradient is finite, including the shards on other ranks."""
-    found: Any = None if p.grad is None else entries(p.grad).isfinite().all()
-    return found is None or bool(found.full_tensor() if hasattr(found, "full_tensor") else found)
+    answer: Any = None if p.grad is None else entries(p.grad).isfinite().all()
+    return answer is None or bool(answer.full_tensor() if hasattr(answer, "full_tensor") else answer)
 
 
-def with_hooks(optimizer: Any) -> torch.optim.Optimizer | None:
+def unwrap_optimizer(optimizer: Any) -> torch.optim.Optimizer | None:
     """Return the optimiser that calls hooks at its steps: this one, or the one that it wraps (as with accelerate).
 
     Returns None if there is none.
@@ -219,11 +223,11 @@ def with_hooks(optimizer: Any) -> torch.optim.Optimizer | None:
     return optimizer
 
 
-def wrappers(parameters: list[Tensor]) -> list[DistributedDataParallel]:
+def find_ddp_wrappers(parameters: list[Tensor]) -> list[DistributedDataParallel]:
     """Return all DistributedDataParallel modules in this process that contain any of these parameters."""
     known = {*map(id, parameters)}
-    found = [one for one in gc.get_objects() if issubclass(type(one), DistributedDataParallel)]
-    return [one for one in found if any(id(p) in known for p in one.parameters())]
+    candidates = [wrapper for wrapper in gc.get_objects() if issubclass(type(wrapper), DistributedDataParallel)]
+    return [wrapper for wrapper in candidates if any(id(p) in known for p in wrapper.parameters())]
 
 
 def refuse(*_: object) -> None:
@@ -231,7 +235,7 @@ def refuse(*_: object) -> None:
     raise SettingError("model", "DistributedDataParallel", PARALLEL)
 
 
-def module_of(model: Any, within: dist.ProcessGroup | None) -> Any:
+def unwrap_model(model: Any, within: dist.ProcessGroup | None) -> Any:
     """Return the model without its DistributedDataParallel wrapper, if it has one that only averages within `within`.
 
     Raises `SettingError` for wrappers with which gossip does not work, and warns of SyncBatchNorm.

@@ -30,7 +30,7 @@ from typing import Any, NamedTuple, Protocol
 import numpy as np
 
 from unlocked.gossip.distributed.ledger import Ledger
-from unlocked.gossip.distributed.wire import GONE, hang_up, start_thread
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, hang_up, start_thread
 
 STATUS = b"s"
 OFFER = b"o"
@@ -40,8 +40,8 @@ APPLIED = b"p"
 HEAD = struct.Struct("<cIqq?")
 AWAY = -1
 BATCH = 2**15  # bytes for which the receiving thread is woken, unless a message ends sooner
-LOOKS = 8  # times per timeout at which it also takes fewer
-NARROWEST = 4  # chunks under way, at least
+POLLS_PER_TIMEOUT = 8  # times per timeout at which it also takes fewer
+MIN_WINDOW = 4  # chunks under way, at least
 QUEUED = 4  # how many of them should be waiting in the network's queues
 
 
@@ -80,7 +80,7 @@ class Owner(Protocol):
     turns: Turns
     useful_cpu: float
 
-    def beside(self) -> contextlib.AbstractContextManager[Any]: ...
+    def cuda_stream_context(self) -> contextlib.AbstractContextManager[Any]: ...
     def completed(self, peer: int, distance: float, seconds: float | None) -> None: ...
     def fail(self, error: Exception) -> None: ...
 
@@ -133,7 +133,7 @@ class Stream:
             self.wake.set()
 
     def serve(self) -> None:
-        """Make averagings until the connection ends, with one of `GONE`, or makes no progress, with `TimeoutError`."""
+        """Make averagings until the connection ends (`CONNECTION_ERRORS`) or makes no progress (`TimeoutError`)."""
         self._sock.settimeout(None)
         sender = start_thread(self._send_all)
         try:
@@ -152,11 +152,11 @@ class Stream:
 
     def _send_all(self) -> None:
         try:
-            with self._owner.beside():
+            with self._owner.cuda_stream_context():
                 while not self._ended:
                     if not self._send() and not self._ended and not self.wake.wait(self._pulse):
                         self._told = None
-        except GONE:
+        except CONNECTION_ERRORS:
             hang_up(self._sock)
         except Exception as error:
             self._owner.fail(error)
@@ -210,8 +210,8 @@ class Stream:
         seconds = self._owner.timeout
         with contextlib.suppress(OSError):  # not on all systems
             self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, min(len(into), BATCH))
-        for _ in range(LOOKS):
-            self._poll.poll(1000 * seconds / LOOKS)
+        for _ in range(POLLS_PER_TIMEOUT):
+            self._poll.poll(1000 * seconds / POLLS_PER_TIMEOUT)
             with contextlib.suppress(BlockingIOError):
                 if not (count := self._sock.recv_into(into, 0, socket.MSG_DONTWAIT)):
                     raise EOFError("the other end is gone")
@@ -251,7 +251,7 @@ class Offering(Stream):
         self._claimed: list[int] = []  # chunks that wait for their turn
         self._offered: dict[int, Parcel] = {}
         self._confirmed = self._ledger.answers  # number of applied answers that the other end has been told
-        self._window = NARROWEST  # chunks under way at most
+        self._window = MIN_WINDOW  # chunks under way at most
         self._fastest = float("inf")  # seconds of a round trip
 
     @property
@@ -261,11 +261,11 @@ class Offering(Stream):
     def _next(self) -> bytes:
         ledger = self._ledger
         if self._own is not None and not (ledger.todo or self._claimed or self._offered):
-            own = self._own
+            is_own = self._own
             self._own = None
             self._confirmed = ledger.answers
-            self._complete(own)
-            return HEAD.pack(APPLIED, 0, ledger.answers, True, not own)
+            self._complete(is_own)
+            return HEAD.pack(APPLIED, 0, ledger.answers, True, not is_own)
         if not self.is_open:
             self._put_back(self._claimed)
         elif (self._own is not None or self._begin()) and (offer := self._offer()):
@@ -320,7 +320,7 @@ class Offering(Stream):
         self._fastest = min(self._fastest, seconds)
         queued = self._window * (1 - self._fastest / seconds)
         if queued > QUEUED:
-            self._window = max(NARROWEST, self._window - 1)
+            self._window = max(MIN_WINDOW, self._window - 1)
         elif queued < QUEUED / 2:
             self._window = min(len(self._ledger.spans), self._window + 1)
 
@@ -358,9 +358,9 @@ class Answering(Stream):
         if parcel.era != era:
             return HEAD.pack(REFUSAL, chunk, 0, 0, parcel.exact)
         waited = int(1e6 * (time.monotonic() - parcel.time))
-        own = self._ledger.pack(chunk, parcel.exact)
-        self._distance += self._ledger.apply(chunk, parcel.exact, own, parcel.data, answering=True)
-        return HEAD.pack(ANSWER, chunk, waited, 0, parcel.exact) + own.data
+        packed = self._ledger.pack(chunk, parcel.exact)
+        self._distance += self._ledger.apply(chunk, parcel.exact, packed, parcel.data, answering=True)
+        return HEAD.pack(ANSWER, chunk, waited, 0, parcel.exact) + packed.data
 
     def _hear(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
         if word == OFFER and chunk not in self._waiting:

@@ -23,7 +23,7 @@ from unlocked.gossip.momentum import Constants, average_, descend_, mix_
 CACHED = 2**17  # entries of a vector per thread; a CPU's cache holds so many of several vectors
 
 
-def parts(*vectors: Tensor) -> Iterable[tuple[Tensor, ...]]:
+def split_for_cache(*vectors: Tensor) -> Iterable[tuple[Tensor, ...]]:
     """Split vectors of the same length into matching parts, small enough to stay in the cache.
 
     Several operations on a large vector then take about as long as one. On a GPU there is a single part.
@@ -105,10 +105,10 @@ class Vectors:
         done = 0
         for start, (stop, last) in sorted(self._later.items()):
             if start > done:
-                total += self._pass(now - self.last, then, *(own[done:start] for own in vectors))
-            total += self._pass(now - last, then, *(own[start:stop] for own in vectors))
+                total += self._pass(now - self.last, then, *(vector[done:start] for vector in vectors))
+            total += self._pass(now - last, then, *(vector[start:stop] for vector in vectors))
             done = stop
-        total += self._pass(now - self.last, then, *([own[done:] for own in vectors] if done else vectors))
+        total += self._pass(now - self.last, then, *([vector[done:] for vector in vectors] if done else vectors))
         self.last = now
         self._later.clear()
         return total
@@ -117,7 +117,7 @@ class Vectors:
         """Let time pass for matching ranges of x and x_tilde, the first two `vectors`. Call `then` as `_mix` does."""
         elapsed = self.share * seconds / self.unit
         total = 0.0
-        for x, x_tilde, *rest in parts(*vectors):
+        for x, x_tilde, *rest in split_for_cache(*vectors):
             if elapsed:
                 mix_(x, x_tilde, self.constants.eta, elapsed)
             if then is not None:
@@ -226,8 +226,8 @@ class Vectors:
     def restore(self, x: Tensor, x_tilde: Tensor, m: Tensor) -> None:
         """Overwrite the vectors with the given values."""
         with self.locked():
-            for own, value in ((self.x, x), (self.x_tilde, x_tilde), (self.m, m)):
-                own.copy_(value)
+            for vector, value in ((self.x, x), (self.x_tilde, x_tilde), (self.m, m)):
+                vector.copy_(value)
 
     def age(self) -> float:
         """Return the time since the last event, in units of `unit` seconds."""

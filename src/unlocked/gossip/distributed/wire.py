@@ -29,7 +29,7 @@ import numpy as np
 
 from unlocked.errors import SettingError
 
-GONE = (EOFError, OSError)  # raised by sending and receiving when the connection is lost
+CONNECTION_ERRORS = (EOFError, OSError)  # raised by sending and receiving when the connection is lost
 KEY = "UNLOCKED_KEY"  # environment variable with the user's secret
 KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}  # seconds, seconds, unanswered probes
 PROOF_SECONDS = 10.0  # time limit of the handshake
@@ -73,7 +73,7 @@ def limit_silence(sock: socket.socket) -> None:
 
 
 def hang_up(sock: socket.socket) -> None:
-    """End a connection. Threads that wait for it, at either end, get one of the exceptions in `GONE`."""
+    """End a connection. Threads that wait for it, at either end, get one of the exceptions in `CONNECTION_ERRORS`."""
     with contextlib.suppress(OSError):  # the connection has already ended
         sock.shutdown(socket.SHUT_RDWR)
 
@@ -107,7 +107,7 @@ def handshake(
     """Make the handshake: check that both ends know the key, then exchange introductions.
 
     Sends the values `mine` and returns a channel and the values that the other end sent. If the other end does not know
-    the key or disconnects, the socket is closed and one of the exceptions in `GONE` is raised.
+    the key or disconnects, the socket is closed and one of the exceptions in `CONNECTION_ERRORS` is raised.
     """
     try:
         prove(sock, key, server, seconds)
@@ -117,7 +117,7 @@ def handshake(
         theirs = channel.receive()[1:]
         sock.settimeout(None)
         return channel, theirs
-    except GONE:
+    except CONNECTION_ERRORS:
         sock.close()
         raise
 

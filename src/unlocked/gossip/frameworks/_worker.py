@@ -48,7 +48,7 @@ def _start_gossip(
         store = dist.PrefixStore(f"gossip-{next(_TRAININGS)}", store)
         dist.init_process_group("gloo", store=store, rank=rank, world_size=workers)
     try:
-        paths = [*itertools.chain(*start.gathered({*map(os.path.abspath, folders)}, None))]
+        paths = [*itertools.chain(*start.all_gather({*map(os.path.abspath, folders)}, None))]
         if shared := [path for path in paths if paths.count(path) > 1]:
             raise SettingError("folder of checkpoints", shared[0], 'must be each worker\'s own: f"run/{callback.rank}"')
         return AsyncGossip(model, optimizer, **options)

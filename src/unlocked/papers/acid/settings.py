@@ -294,7 +294,7 @@ class Momentum(Settings):
 
 @dataclass(frozen=True)
 class AllReduce(NetworkRun):
-    """AR-SGD in virtual time."""
+    """All-reduce in virtual time."""
 
     trainer: ClassVar[str] = "unlocked.papers.acid.synchronous.AllReduceTraining"
     method: str = setting("allreduce", "all workers average every gradient", names=("allreduce",))
@@ -370,7 +370,7 @@ class ProcessRun(NetworkRun):
 
 @dataclass(frozen=True)
 class ProcessAllReduce(ProcessRun):
-    """AR-SGD between processes, with DistributedDataParallel."""
+    """All-reduce between processes, with DistributedDataParallel."""
 
     method: str = setting("allreduce", "all workers average every gradient", names=("allreduce",))
 

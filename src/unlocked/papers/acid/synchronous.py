@@ -22,7 +22,7 @@ POOLED_IMAGES = 4096  # without BatchNorm, the workers' batches are computed tog
 
 
 class AllReduceTraining:
-    """AR-SGD: every step averages the gradients of all workers, which share the parameters `x`.
+    """All-reduce: every step averages the gradients of all workers, which share the parameters `x`.
 
     All batches update a single BatchNorm state, one worker after the other. In virtual time, a step takes as long as
     the slowest worker's gradient and the all-reduce after it.

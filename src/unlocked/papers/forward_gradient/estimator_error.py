@@ -90,7 +90,7 @@ class Comparison:
     def metrics(self) -> Metrics:
         """Return all metrics."""
         parameters = [sum(p.numel() for p in block.parameters()) for block in self.net.blocks[:-1]]
-        outputs = [features[0].numel() for features in passes.chain(self.net.blocks, self.batch[0])[1:]]
+        outputs = [features[0].numel() for features in passes.compute_block_inputs(self.net.blocks, self.batch[0])[1:]]
         found: Metrics = {f"dimension/{name}": outputs if name == "activity" else parameters for name in SPACES}
         for space in SPACES:
             for guess in self.heads:

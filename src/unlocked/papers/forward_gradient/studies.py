@@ -79,7 +79,7 @@ class Study:
 def auxiliary_cost(run: settings.FreshNetStudy, data: Dataset) -> Iterator[Case]:
     """Count parameters and FLOPs (one per multiply-add) of the blocks, and of the auxiliary nets on them, by kind."""
     net = network.build(run, data).eval()
-    inputs = passes.chain(net.blocks, first_batch(run, data)[0][:1])
+    inputs = passes.compute_block_inputs(net.blocks, first_batch(run, data)[0][:1])
     with torch.no_grad():
         outputs = [*inputs[1:], net.blocks[-1](inputs[-1])]
 
@@ -110,7 +110,7 @@ def forward_mode_cost(run: settings.FreshNetStudy, data: Dataset) -> Iterator[Ca
             metrics[f"bytes/{kind}/{start}"] = float(peak_bytes(compute, device))
         return metrics
 
-    for start, inputs in enumerate(passes.chain(net.blocks, images)):
+    for start, inputs in enumerate(passes.compute_block_inputs(net.blocks, images)):
         yield partial(cost, start, inputs)
 
 
@@ -133,14 +133,14 @@ def computations(
         return cross_entropy(net.auxiliaries[-1](features), labels)
 
     def slope(features: Tensor, tangent: Tensor) -> Tensor:
-        return forward_mode.derivative(lambda moved: loss(moved, start + 1), features, tangent)
+        return forward_mode.compute_jvp(lambda moved: loss(moved, start + 1), features, tangent)
 
     def slopes(features: Tensor, tangent: Tensor) -> Tensor:
         one_hot = torch.eye(len(features), dtype=features.dtype, device=features.device)
 
         def of_one(row: Tensor) -> Tensor:
             zeros = torch.zeros_like(row)
-            return forward_mode.derivative(lambda by: loss(features + scale(by, tangent), start + 1), zeros, row)
+            return forward_mode.compute_jvp(lambda by: loss(features + scale(by, tangent), start + 1), zeros, row)
 
         return vmap(of_one)(one_hot[: forward_mode.CHUNK])
 
@@ -203,11 +203,13 @@ def one_pass_errors(run: settings.FreshNetStudy, data: Dataset, norm: str, case:
 
     projected = estimate(net.blocks, net.auxiliaries, images, labels, Method("global", "random"), noise=noise)
     metrics: Metrics = {f"per_sample_error/{case}": [], f"batch_level_error/{case}": []}
-    for index, (guess, inputs) in enumerate(zip(guesses, passes.chain(net.blocks, images), strict=False)):
+    for index, (guess, inputs) in enumerate(
+        zip(guesses, passes.compute_block_inputs(net.blocks, images), strict=False)
+    ):
         step = passes.forward(index, net.blocks[index], inputs, chained=False)
         tail = [*net.blocks[index + 1 :], net.auxiliaries[-1]]
         space = spaces.Activity(averaged=False)
-        found = forward_mode.slopes(step, tail, labels, space, {"output": guess}, one_pass=True)
+        found = forward_mode.directional_derivatives(step, tail, labels, space, {"output": guess}, one_pass=True)
         exact = projected.coefficients[f"blocks.{index}.output"]
         for error, one, true in (("per_sample", found, exact), ("batch_level", found.sum(), exact.sum())):
             metrics[f"{error}_error/{case}"].append(float((one - true).norm() / true.norm()))

@@ -155,7 +155,7 @@ class ForwardTraining:
         metrics: dict[str, Any] = {}
         for (name, block), several in values.items():
             mean = sum(several) / len(several)
-            if block == measures.WHOLE:
+            if block == measures.ALL_BLOCKS:
                 metrics[f"net_{name}"] = mean
             else:
                 # blocks without this value (zero norm, or no such tensor) are NaN in the list

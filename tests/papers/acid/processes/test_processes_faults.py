@@ -80,7 +80,7 @@ def test_a_worker_that_stalls_is_given_up(short: Short, started: Started) -> Non
 
 
 def test_all_reduce_cannot_go_on(short: Short, started: Started) -> None:
-    """If AR-SGD loses a worker, it ends at once with an error that names the worker."""
+    """If all-reduce loses a worker, it ends at once with an error that names the worker."""
     training = started(short(2000, {"method": "allreduce"}))
     with pytest.raises(MachineError, match="worker 1 was killed by SIGKILL"):
         drive(training, 200, hit(training, 1))

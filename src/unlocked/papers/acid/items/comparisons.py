@@ -153,7 +153,7 @@ def against_the_rate(ax: Axes, numbers: pd.DataFrame) -> None:
 def with_both_accuracies(frames: Frames) -> Frames:
     """Add the test accuracies `average` (of the averaged model) and `workers` (mean over single workers).
 
-    Under AR-SGD, both are the same.
+    Under all-reduce, both are the same.
     """
     average = frames.column("test_accuracy")
     return frames.assign(average=average, workers=frames.column("worker_test_accuracy_mean").fillna(average))

@@ -17,7 +17,7 @@ from unlocked.gossip.topology import GRAPHS
 from unlocked.items import style
 from unlocked.items.frames import Frames
 
-NAMES = {"allreduce": "AR-SGD", "baseline": "async. baseline", "acid": "A²CiD²"}
+NAMES = {"allreduce": "all-reduce", "baseline": "async. baseline", "acid": "A²CiD²"}
 COLORS = {"allreduce": style.BLACK, "baseline": style.BLUE, "acid": style.RED}
 WIDTHS: dict[str, dict[str, Any]] = {  # line styles with which overlapping curves stay visible
     "allreduce": {"linestyle": (0, (3, 1)), "zorder": 3},

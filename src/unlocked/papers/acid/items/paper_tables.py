@@ -95,7 +95,7 @@ def table_2(context: Context) -> Table:
     return tabulate(shown, "{method}", cells, corner="method", notes=notes, numbers=numbers)
 
 
-TIME_ROWS = {"asynchronous": "asynchronous", "allreduce": NAMES["allreduce"], "ratio": "AR-SGD / asynchronous"}
+TIME_ROWS = {"asynchronous": "asynchronous", "allreduce": NAMES["allreduce"], "ratio": "all-reduce / asynchronous"}
 
 
 def table_3(context: Context) -> Table:
@@ -226,5 +226,5 @@ def _describe_ratios(numbers: pd.DataFrame) -> list[str]:
     time = values.loc["allreduce", "minutes"] / values.loc["baseline", "minutes"]
     spread = values.loc["baseline", "gradients_slowest"] / values.loc["baseline", "gradients_fastest"]
     both = "{ours:.2f} (published: {published:.2f})".format
-    note = f"Time of AR-SGD / baseline: {both(**time)}. Gradients, slowest / fastest worker: {both(**spread)}."
+    note = f"Time of all-reduce / baseline: {both(**time)}. Gradients, slowest / fastest worker: {both(**spread)}."
     return [note] if time.notna().all() else []

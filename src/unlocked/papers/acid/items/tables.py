@@ -99,8 +99,8 @@ TABLE_3_CLOCKS = {
     "spread of 30 %, one slow worker (×2)": dataclasses.replace(SPREAD, slow_workers=1),
 }
 TABLE_3_ROWS = {  # by method: name in the table, and the ratio that is printed after the minutes
-    "allreduce": ("AR-SGD", "ratio"),
-    "overlapped": ("AR-SGD, overlapped", "overlapped_ratio"),
+    "allreduce": ("all-reduce", "ratio"),
+    "overlapped": ("all-reduce, overlapped", "overlapped_ratio"),
     "baseline": ("asynchronous", None),
     "idle": ("lost at a barrier", None),
 }
@@ -313,7 +313,7 @@ def heterogeneous_data(context: Context) -> Table:
     frames = context.frames.labelled(methods.with_others(GRAPH_ROWS, "graph", context.frames))
     shown = frames.summary(["row", "method", "graph"], *metrics)
     cells = dict(zip(headers, map(mean_deviation, metrics), strict=True))
-    notes = (f"{OVER_SEEDS}. With AR-SGD, all workers are equal.", context.learning_rates(frames, "row"))
+    notes = (f"{OVER_SEEDS}. With all-reduce, all workers are equal.", context.learning_rates(frames, "row"))
     numbers = shown.drop(columns="row")
     return tabulate(shown, "{row}", cells, corner="test accuracy", notes=notes, numbers=numbers)
 

@@ -24,7 +24,7 @@ from unlocked import _plugins
 from unlocked.errors import MachineError
 from unlocked.gossip.distributed import rendezvous
 from unlocked.gossip.distributed.rendezvous import START_SECONDS, Reception, farewell
-from unlocked.gossip.distributed.wire import GONE, Channel, shared_key
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, Channel, shared_key
 from unlocked.launcher import ProcessRank
 from unlocked.papers.acid.processes.state import State
 from unlocked.papers.acid.processes.synchronous import Synchronous
@@ -121,7 +121,7 @@ def follow(where: ProcessRank, find: Find) -> None:
     try:
         while take_part(channel, find):
             channel = rendezvous.connect(host, port, own, where.rank)
-    except GONE as error:
+    except CONNECTION_ERRORS as error:
         raise rendezvous.lost(where.rank, host, error) from None
 
 

@@ -1,4 +1,4 @@
-"""A worker of AR-SGD: DistributedDataParallel averages every gradient over all workers."""
+"""A worker of all-reduce: DistributedDataParallel averages every gradient over all workers."""
 
 from __future__ import annotations
 

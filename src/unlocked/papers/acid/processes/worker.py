@@ -27,7 +27,7 @@ from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.rendezvous import interface_address
 from unlocked.gossip.distributed.vectors import Vectors
-from unlocked.gossip.distributed.wire import GONE, Channel, start_thread
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, Channel, start_thread
 from unlocked.gossip.workers import Networks
 from unlocked.papers.acid import common, gossip
 from unlocked.papers.acid.processes.state import State, Tally, count
@@ -167,7 +167,7 @@ class Worker:
             time.sleep(self.pause)
         return gradient, value
 
-    # Partly overridden for AR-SGD in `synchronous`
+    # Partly overridden for all-reduce in `synchronous`
 
     def connect(self, host: str) -> int:
         """Listen for connections of neighbours; return the port."""
@@ -205,7 +205,7 @@ class Worker:
             while self._turn():
                 self._do_gradient()
             self.wind_down()
-        except GONE:
+        except CONNECTION_ERRORS:
             pass  # the listener thread handles lost connections
         except Exception as error:
             self._give_up(error)
@@ -252,7 +252,7 @@ class Worker:
         traceback.print_exception(error)
         reason = named(error)
         say(f"worker {self.number}: {reason}")
-        with contextlib.suppress(*GONE):
+        with contextlib.suppress(*CONNECTION_ERRORS):
             self.channel.send("failed", reason)
         os._exit(1)
 
@@ -290,7 +290,7 @@ class Worker:
             while not self.over:
                 word, *values = self.channel.receive()
                 self.answers[word](*values)
-        except GONE:
+        except CONNECTION_ERRORS:
             say(f"worker {self.number}: lost the connection to the coordinating process; this worker stops")
             os._exit(1)
         except Exception as error:
@@ -318,7 +318,7 @@ class Worker:
             missing = self.averaging.missing({*places}, 2 * self.averaging.timeout)
             self.channel.send("met", missing)
             self.averaging.resume()
-        except GONE:
+        except CONNECTION_ERRORS:
             return  # the listener thread handles lost connections
         except Exception as error:
             self._give_up(error)
