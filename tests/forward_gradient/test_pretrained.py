@@ -1,4 +1,4 @@
-"""Fine-tunes a pretrained net of timm, which is downloaded by name."""
+"""Cuts and trains nets of timm. The pretrained one is downloaded by name."""
 
 import pytest
 import torch
@@ -8,9 +8,22 @@ from torch.nn.functional import interpolate
 from unlocked.forward_gradient import ForwardGradient, Method, heads, split
 
 
+def test_a_net_of_timm_is_cut_by_names():
+    import timm
+
+    model = timm.create_model("test_vit", img_size=32, num_classes=3)
+    images, labels = torch.randn(3, 3, 32, 32), torch.arange(3)
+    wanted = torch.autograd.grad(torch.nn.functional.cross_entropy(model(images), labels), [*model.parameters()])
+    blocks, classifier = split(model, at=["blocks.2", "norm"])
+    auxiliaries = [*heads.linear(heads.shapes(blocks, images), classes=3), classifier]
+    ForwardGradient(blocks, auxiliaries, Method("global", "global")).backward(images, labels)
+    torch.testing.assert_close([p.grad for p in model.parameters()], [*wanted])
+
+
 @pytest.mark.long
 def test_a_pretrained_resnet_learns_the_digits():
-    timm = pytest.importorskip("timm")
+    import timm
+
     torch.manual_seed(0)
     model = timm.create_model("resnet18.a1_in1k", pretrained=True, num_classes=10)
     digits = load_digits()

@@ -122,7 +122,8 @@ def find_stale(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] | 
 
 def _ask_commit(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] | None) -> dict[str, Any]:
     """Return the answer to `QUESTION` that the code of a commit gives."""
-    packed = git("archive", "--end-of-options", commit, "src", "configs", "workflow")
+    code = "archive", "--end-of-options", commit, "src", "configs", "workflow"
+    packed = git(*code, "paper_figures/*/runs.csv") or git(*code)  # shipped scales plan the runs of these tables
     if packed is None:
         raise SettingError("--stale", commit, "must be a commit of the repository that this code is in")
     scales = sorted({run.scale for run in runs.values()}) if overrides is not None else []
