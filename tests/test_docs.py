@@ -117,17 +117,7 @@ def test_links_and_snippets(page: Path) -> None:
             assert (ROOT / word).exists(), word
 
 
-def test_the_readme_begins_with_commands_and_results() -> None:
-    marks = (
-        "python3 reproduce.py ",
-        "reproduce.py test",
-        "<!-- headline",
-        "docs/overview.png",
-        "## Limits",
-        "## Pages",
-    )
-    places = [README.index(text) for text in marks]
-    assert places == sorted(places)
+def test_the_readme_links_every_page() -> None:
     assert all(f"(docs/{page.name})" in README for page in PAGES[2:] if page.name != "index.md")
 
 

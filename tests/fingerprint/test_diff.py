@@ -62,3 +62,13 @@ def test_runs_with_other_settings_are_no_all_clear(checkout):
     new, rest = run(checkout, "-m", "unlocked", "plan", "--stale").splitlines()
     assert new.startswith("quick: new, or with other settings: ")
     assert rest == "quick: nothing else is trained again"
+
+
+@pytest.mark.long
+def test_a_shipped_scale_can_be_asked(checkout):
+    (checkout / "paper_figures/photographs").mkdir(parents=True)
+    shutil.copy(ROOT / "paper_figures/photographs/runs.csv", checkout / "paper_figures/photographs")
+    for words in ("add .", "-c user.name=test -c user.email=test@example.org commit -qm shipped"):
+        subprocess.run(["git", *words.split()], cwd=checkout, check=True)
+    said = run(checkout, "-m", "unlocked", "plan", "--scale", "photographs", "--stale")
+    assert said == "photographs: nothing is trained again\n"

@@ -8,9 +8,11 @@ point has no learning rate, the run uses the one that the scale's learning-rate 
 
 from __future__ import annotations
 
+import copy
 import difflib
 import functools
 import itertools
+import pickle
 import re
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
@@ -31,7 +33,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Paper, PaperScale, Recipe, Run
 from unlocked.planning import lr_sweep, migrations
 from unlocked.planning.lr_sweep import Cell
-from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting
+from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting, specs
 
 ROOT = paths.ROOT
 CONFIGS = ROOT / "configs"
@@ -242,14 +244,21 @@ def scale_names() -> list[str]:
     return sorted(path.stem for path in (CONFIGS / "scales").glob("*.yaml"))
 
 
+@functools.lru_cache(maxsize=16)
+def _merge_scale(pickled: bytes, overrides: tuple[str, ...]) -> dict[str, Any]:
+    """Return a scale's values with overrides applied and references resolved. Cached, because OmegaConf is slow."""
+    written = pickle.loads(pickled)
+    given: Any = OmegaConf.unsafe_merge(written, from_dotlist(overrides))  # copies no nodes
+    if "${scale." in str(written):  # as items.yaml refers to the scale; files of 0.1.0 did so, too
+        given.scale = OmegaConf.merge({key: plain(build(paper.scale, {})) for key, paper in PAPERS.items()}, given)
+    return to_plain(given)
+
+
 def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
     """Load the scale `name` and apply `overrides`, e.g. `["acid.training.optim.lr=0.05"]`, to its file's values."""
     path = CONFIGS / "scales" / f"{choose('scale', name, scale_names())}.yaml"
     written = migrations.renumber_items(read_yaml(path))
-    given: Any = OmegaConf.unsafe_merge(written, from_dotlist(overrides))  # copies no nodes
-    if "${scale." in str(written):  # as items.yaml refers to the scale; files of 0.1.0 did so, too
-        given.scale = OmegaConf.merge({key: plain(build(paper.scale, {})) for key, paper in PAPERS.items()}, given)
-    values, idle = migrations.upgrade_scale(to_plain(given), path)
+    values, idle = migrations.upgrade_scale(copy.deepcopy(_merge_scale(pickle.dumps(written), (*overrides,))), path)
     values.pop("scale", None)
     if idle:
         say(f"scale {name}: these settings have had no effect since 0.2.0: {', '.join(idle)}")
@@ -324,7 +333,9 @@ class RunFactory:
         key = repr([pair for pair in point.items() if pair[0] != "seed"])
         if key not in self._built:
             self._built[key] = self._build(point)
-        return replace(self._built[key], seed=point["seed"])
+        run = copy.copy(self._built[key])  # only the seed needs checking
+        vars(run)["seed"] = next(spec for spec in specs(Run) if spec.name == "seed").checked(point["seed"])
+        return run
 
     def _build(self, point: Mapping[str, Any]) -> Run:
         point = {key: value for key, value in point.items() if (key, value) != ("optim.lr", None)}

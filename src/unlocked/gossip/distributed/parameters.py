@@ -199,6 +199,7 @@ class ModelVectors(Vectors):
         self._edits = _Edits()
         self._stepped = self._given  # the model's values after the last step
         self._deferred: list[Tensor] = []  # memory for them, if that step is not yet added to x
+        self._norms: dict[int, Tensor] = {}  # of those that are not in that memory yet
         self._is_stepping = False  # whether the first of several optimisers has stepped, and the last has not
 
     def grow(self, parameters: list[Tensor]) -> None:
@@ -258,12 +259,30 @@ class ModelVectors(Vectors):
         with self.changed:
             if by_hand:
                 self._accept(self._find_change())
-            self._deferred = self._deferred or self.pieces(torch.empty_like(self.read))
-            copy_all(self._deferred, self._values(), self._alike)
             self._end_step(self._deferred)
+            self._remember()
+
+    def _remember(self) -> None:
+        """Note the model's values for `_recall`."""
+        if self.outer is None:  # cheaper than a copy, and enough where edits and steps go the same way
+            self._norms = dict(enumerate(torch._foreach_norm(self._values())))
+        else:
+            copy_all(self._deferred, self._values(), self._alike)
+
+    def _recall(self, index: int) -> Tensor:
+        """Return a parameter's values after the last step or, if it has changed without a copy, those in `read`."""
+        if index in self._norms:
+            value = as_real(self.parameters[index])
+            if not torch.equal(self._norms[index], torch._foreach_norm([value])[0]):
+                return self._given[index]
+            self._deferred[:] = self._deferred or self.pieces(torch.empty_like(self.read))
+            self._deferred[index].copy_(value)
+            del self._norms[index]
+        return self._stepped[index]
 
     def _end_step(self, values: list[Tensor]) -> None:
         self._stepped = values
+        self._norms = {}
         self._mark = self._marks()
         self._is_stepping = False
         self._edits.end_step()
@@ -366,7 +385,7 @@ class ModelVectors(Vectors):
 
     def _is_unchanged(self, index: int) -> bool:
         """Return whether a parameter has the values that the last step gave it."""
-        return torch.equal(self._stepped[index], as_real(self.parameters[index]).to(self.x))
+        return torch.equal(self._recall(index), as_real(self.parameters[index]).to(self.x))
 
     def _count_load(self, index: int) -> bool:
         """Note that a parameter is about to be loaded. Return whether x may be replaced at the next step."""
@@ -383,8 +402,10 @@ class ModelVectors(Vectors):
             return False
         is_written = self._marks() != self._mark
         if self.outer is not None and not is_written:  # a sample, because writes through `.data` leave no mark
-            old, new = (torch.atleast_1d(p)[:1] for p in (self._stepped[-1], as_real(self.parameters[-1])))
-            is_written = not torch.equal(old, new.to(old))
+            old, new = self._stepped[-1], as_real(self.parameters[-1])
+            if old.dim() > 1:
+                old, new = old[:1], new[:1]
+            is_written = not torch.equal(old, new if self._alike else new.to(old))
         if edits.loads:
             return True
         edits.is_edited |= is_written
@@ -392,11 +413,11 @@ class ModelVectors(Vectors):
 
     def _find_change(self, is_final: bool = False) -> _Change:
         """Return what has happened to the model since the last step; see `_Edits.classify`."""
-        return (
-            _Change()
-            if self._is_stepping
-            else self._edits.classify(self._stepped, self._gathered(), REPLACEMENT_FRACTION, is_final)
-        )
+        if self._is_stepping:
+            return _Change()
+        with self.locked():
+            before = [*map(self._recall, range(len(self.parameters)))]
+            return self._edits.classify(before, self._gathered(), REPLACEMENT_FRACTION, is_final)
 
     def _apply(self, change: _Change, vectors: Iterable[Tensor]) -> None:
         """Make a change of the model in vectors like x; `read` comes last. Without `outer`, edits go with the step."""
@@ -424,8 +445,9 @@ class ModelVectors(Vectors):
                 self._reset_outer(change, self.outer.state)
             if len(change.loaded) == len(self.parameters):
                 self._stepped = self._given
+                self._norms = {}
             elif self._stepped is not self._given:
-                copy_all(self._stepped, self._values(), self._alike)
+                self._remember()
             if change.loaded:
                 self.replaced += 1
             if change.is_far:
