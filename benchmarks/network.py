@@ -549,6 +549,10 @@ together wait for the two cores, which costs the synchronous methods up to a ten
 
 {contest}
 
+On the MLP, the schedule gains little. Exact gossip fills its links, so their order does not matter. With 4 bits, gossip
+is within a fifth of the time that DDP needs on fast links, so it is the gradients that limit it. On ResNet-18, DiLoCo
+makes only three outer steps in this time; longer trainings may favour it.
+
 ## Speed
 
 Eight hosts, a million parameters, gradients of 0.2 s, no compression, links of 20 Mbit/s: a vector takes eight
