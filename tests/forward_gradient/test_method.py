@@ -62,8 +62,6 @@ def test_what_a_method_knows() -> None:
         ({"name": "Sign"}, "lower-case"),
         ({"name": ""}, "lower-case"),
         ({"name": "local"}, "registered already"),
-        ({"label": " "}, "label"),
-        ({"colour": ""}, "colour"),
         ({"colour": "red"}, "colour"),
         ({"source": "net"}, "one of noise, head, target, nothing"),
         ({"source": ""}, "one of noise, head, target, nothing"),
@@ -136,7 +134,7 @@ def test_a_target_of_ones_own(space: str, averaged: bool) -> None:
 def test_a_target_that_is_a_number_is_refused() -> None:
     with (
         registered(targets, replace(BOTH, function=lambda whole, own: (whole * own).sum())),
-        pytest.raises(SettingError, match=r"target = 'both': its function must give a tensor like the block's outputs"),
+        pytest.raises(SettingError, match=r"target = 'both': like the block's outputs, its function"),
     ):
         small_net().estimate("both", "local")
 

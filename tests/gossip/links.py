@@ -121,9 +121,9 @@ class Hosts:
 
     def average(self, times: int) -> None:
         """Make at least this many more averagings on every edge, then hold."""
-        before = {edge: self.allocate(*edge) for edge in self.cables}
+        before = {edge: self.made(*edge) for edge in self.cables}
         self.resume()
-        self.step_until(lambda: all(self.allocate(*edge) >= before[edge] + times for edge in self.cables))
+        self.step_until(lambda: all(self.made(*edge) >= before[edge] + times for edge in self.cables))
         self.hold()
 
     def total(self) -> torch.Tensor:
@@ -148,12 +148,12 @@ def hosts(
     def opened(like: torch.Tensor, where: str, mark: str, opened: Any = Memory.opened) -> Memory | None:
         return opened(like, where, mark) if near and mark in marks[:2] else None
 
-    def made(like: torch.Tensor, pairs: int, made: Any = Memory.made) -> Any:
+    def made(like: torch.Tensor, pairs: int, made: Any = Memory.allocate) -> Any:
         marks.append((result := made(like, pairs))[2])
         return result
 
     marks: list[str] = []
-    with mock.patch.object(Memory, "opened", opened), mock.patch.object(Memory, "made", made):
+    with mock.patch.object(Memory, "opened", opened), mock.patch.object(Memory, "allocate", made):
         started = Hosts(graph, length, equal, momentum, options)
         try:
             yield started

@@ -239,7 +239,7 @@ def test_a_peer_that_is_gone_or_silent_is_not_asked_again(monkeypatch: pytest.Mo
     with together(topology.build("star", 3)) as (hub, gone, silent):
         gone.close()
         hub.timeout = 0.2
-        monkeypatch.setattr(silent, "_was_asked", lambda *_: None)
+        monkeypatch.setattr(silent, "_on_request", lambda *_: None)
         deadline = time.monotonic() + 20
         while hub._links and time.monotonic() < deadline:
             hub.after_step(lambda: None)

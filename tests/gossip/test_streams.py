@@ -33,7 +33,7 @@ def test_workers_converge_and_keep_their_sum(bits: int | None, near: bool) -> No
         ring.step_until(lambda: ring.spread() < 1e-4)
         ring.hold()
         assert_same(ring.total(), before)
-        assert all(ring.allocate(i, j) == ring.allocate(j, i) > 0 for i, j in ring.cables)
+        assert all(ring.made(i, j) == ring.made(j, i) > 0 for i, j in ring.cables)
 
 
 def test_chunks_are_averaged_one_after_the_other() -> None:
@@ -135,7 +135,7 @@ def test_other_links_go_on_beside_a_blocked_one() -> None:
         star.cables[0, 1].allow(up=2000)
         one, other = (star.workers[k].vectors.x for k in (0, 2))
         star.step_until(lambda: ((one - other).abs() < 1e-9).float().mean() > 0.1)
-        assert star.allocate(0, 1) == 0
+        assert star.made(0, 1) == 0
 
 
 def test_a_silent_link_is_given_up_and_comes_back() -> None:
@@ -181,7 +181,7 @@ def test_compression_sends_fewer_bytes_until_weights_are_replaced() -> None:
         cable = pair.cables[0, 1]
         draws = torch.Generator().manual_seed(1)
         pair.average(3)
-        assert cable.carried["up"] < 0.55 * 20_000 * (pair.allocate(0, 1) + 1) + 4000
+        assert cable.carried["up"] < 0.55 * 20_000 * (pair.made(0, 1) + 1) + 4000
         new = 100 * torch.randn(20_000, generator=draws, dtype=torch.float64)
         for worker in pair.workers:
             worker.vectors.parameters[0].copy_(new + 0.01 * torch.randn(20_000, generator=draws))

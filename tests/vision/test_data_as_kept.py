@@ -67,7 +67,7 @@ def test_another_data_set_is_not_read_as_this_one(tmp_path: Path, refused) -> No
     folders(tmp_path / "imagenet" / "tiny-imagenet-200", ["n01", "n02"], ("train", "val"), size=64)
     refused(data.load, "imagenet", tmp_path, parts=("ImageNet is not",))
     folders(tmp_path / "imagenet" / "imagenette2", ["n01", "n02"], ("train", "val"))
-    assert data.load("imagenet", tmp_path).copies == "2 of 1000 classes"
+    assert data.load("imagenet", tmp_path).copies == "copies at 32 pixels, 2 of 1000 classes"
     folders(tmp_path / "cifar10" / "cifar100", [f"c{number}" for number in range(12)])
     refused(data.load, "cifar10", tmp_path, download=False, parts=("CIFAR10 is not",))
     (tmp_path / "cifar10" / "cifar100").rename(tmp_path / "cifar10" / "images")

@@ -204,7 +204,7 @@ def test_imagenet_of_the_hub_is_unpacked_once(tmp_path: Path) -> None:
     read = data.load("imagenet", tmp_path, size=16)
     assert read.train.labels.tolist() == [0, 2, 7, 7]
     assert [Path(file).read_bytes() for file in read.train.files] == [encoded(images[i], "JPEG") for i in (3, 1, 0, 2)]
-    assert (read.classes, read.copies) == (8, "8 of 1000 classes")
+    assert (read.classes, read.copies) == (8, "copies at 40 pixels, 8 of 1000 classes")
     assert data.load("imagenet", tmp_path, size=16).train.files == read.train.files
 
 

@@ -84,6 +84,8 @@ def test_runs_figures_and_failures_are_counted(shown, capsys):
     first.is_finished = figure.is_finished = True
     name = second.wildcards.run
     start(shown, second, f"{name} 0/400 loss=3\nunlocked: a warning\n{name} 200/400 loss=2\n")
+    Path(third.log[0]).parent.mkdir(parents=True, exist_ok=True)
+    Path(third.log[0]).write_text("an error")
     shown.call.workflow.scheduler.failed.add(third)
     assert shown.line().startswith(f"1 of 3 runs done; 1 of 3 figures and tables; 1 failed; running: {name} (50%); ")
     assert capsys.readouterr().err == f"unlocked: {third.wildcards.run} failed: see {third.log[0]}\n"

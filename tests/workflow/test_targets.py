@@ -94,7 +94,7 @@ def test_right_names_are_left_alone(line: str) -> None:
             "--config set=seeds=[0] --profile profiles/default",
             "--profile profiles/default --cores all --config set=seeds=[0]",
         ),
-        ("acid --profile=profiles/slurm", "acid --profile=profiles/slurm"),  # nodes may have more cores than this
+        ("acid --profile=profiles/slurm", "acid --profile profiles/slurm"),  # nodes may have more cores than this
         ("acid --executor slurm", "acid --executor slurm"),
     ],
 )
