@@ -6,8 +6,8 @@ seeds: [0, 1, 2]
 job_minutes: 20
 acid:
   warning: >-
-    Gossip with 64 workers may not train at the paper's learning rate: on the ring, narrower nets on small images stayed
-    at chance (docs/results.md). Watch one such run before you start many.
+    Gossip with 64 workers may not train at the paper's learning rate: on the ring, even the full net stayed near chance
+    for 15 epochs of small images (docs/results.md). Watch one such run before you start many.
   about: CIFAR-10, ResNet-18, 30 epochs
   recipes: true
   workers: [4, 16, 64]
