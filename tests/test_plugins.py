@@ -320,3 +320,10 @@ def test_a_run_without_a_cell_is_refused_as_a_need():
     needs = "forward_gradient.items.table_3.needs=[{grid: {target: global, guess: frozen}}]"
     with pytest.raises(SettingError, match="is in no cell of this table; to add a row: --config compare="):
         Plan("quick", [needs], only=["forward_gradient_table_3"])
+
+
+@pytest.mark.long
+def test_the_processes_of_a_run_load_the_plugin():
+    plan = plan_of(KINDS[f"{RING} with graph=own"][0], f"{RING} with graph=own engine=processes")
+    ((_, added),) = list_pairs(plan)
+    assert runner.train([added], Path("results")) == [added.id]
