@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import atexit
+import copy
+import functools
 import gzip
 import json
+import shutil
+import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -88,6 +93,15 @@ def fake_verdicts(sources: Sources) -> None:
 
 def fake_sources(folder: Path) -> Sources:
     """Return the sources of the quick plan, with fake records and verdicts, and files for the items in `BUILT`."""
+    built = _build_sources()
+    shutil.copytree(built.results.parent, folder, dirs_exist_ok=True)
+    return Sources(copy.copy(built.plan), folder / "results", folder / "figures")
+
+
+@functools.cache
+def _build_sources() -> Sources:
+    folder = Path(tempfile.mkdtemp())
+    atexit.register(shutil.rmtree, folder)
     sources = Sources(Plan("quick", SMALL, {"wandb": "disabled"}), folder / "results", folder / "figures")
     panels = [item.config.panels for item in sources.plan.items.values()]
     plotted = {metric for own in panels for metrics in own.values() for metric in metrics}

@@ -126,7 +126,8 @@ def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
         runs = sum(entry.compress_size for entry in archive.infolist() if entry.filename.endswith(".zip"))
         assert 0 < runs < 8e6
         assert wheel.stat().st_size - runs < 8e6
-        assert {"unlocked/py.typed", "unlocked/shipped/Snakefile"} <= {*archive.namelist()}
+        shipped = ("Snakefile", "paper_figures/reduced/runs.csv", "paper_figures/reduced/acid/figure_1.json")
+        assert {"unlocked/py.typed", *(f"unlocked/shipped/{name}" for name in shipped)} <= {*archive.namelist()}
 
 
 COMMANDS = """
@@ -139,9 +140,8 @@ for line in sys.argv[1:]:
 """
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("more", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path, more: bool) -> None:
+@pytest.mark.long
+def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path) -> None:
     """The package trains and draws a figure, then the other commands run.
 
     All of them write only to the current folder.
@@ -152,7 +152,7 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path,
     assert (tmp_path / "paper_figures/quick/acid/figure_1.pdf").is_file()
     config = next((tmp_path / "results").rglob("config.yaml"))
     own = [f"{command} --set {few}" for command in ("plan", "item acid_figure_1", "runs", "browse")]
-    own = ["doctor", *own, "docs"] if more else own[1:2]
+    own = ["doctor", *own, "docs"]
     done = python("-c", COMMANDS, f"train {config} --results again", *own, "report --scale reduced")
     assert done.returncode == 0, done.stderr
     page = (tmp_path / "results/reduced/report.html").read_text()
@@ -181,3 +181,5 @@ def test_the_page_on_own_methods_can_be_followed(site: Path, tmp_path: Path) -> 
     report = (tmp_path / "results/quick/wandb_report_acid.json").read_text()
     assert re.search(r"but method=heavy_ball\. Paired difference .*?\] \(2 seeds\)", report)
     assert "‡ heavy ball, β = 0.2" in (tmp_path / "paper_figures/quick/acid/figure_5.csv").read_text()
+    written = {path.name for path in tmp_path.iterdir() if path.suffix != ".py"}
+    assert written <= {"results", "paper_figures", ".snakemake", "__pycache__"}

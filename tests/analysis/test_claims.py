@@ -486,7 +486,7 @@ def test_a_scale_with_other_nets_has_verdicts_all_the_same() -> None:
     unlike = rows[rows["reason"].str.contains("must be one of those it needs", regex=False)]
     assert len(unlike)
     assert {*unlike["verdict"]} == {"not run"}
-    assert "not run" not in {*claims.table(plan.claims, frames()).query("id == 'A6'")["verdict"]}
+    assert "not run" not in {*rows.query("id == 'A6'")["verdict"]}
 
 
 BELOW = {"margin": 0.1}

@@ -1,13 +1,15 @@
 """Tests code fingerprints: which edits cause which runs to be trained and which figures to be drawn again."""
 
+import ast
 import csv
+import functools
 import json
 import shutil
 
 import pytest
 
 from unlocked import fingerprint
-from unlocked.fingerprint import Code, history
+from unlocked.fingerprint import Code, history, source_index
 from unlocked.papers.acid.settings import Acid, AllReduce, Baseline
 from unlocked.papers.forward_gradient.settings import HeadGuess
 from unlocked.papers.run import _list_classes
@@ -37,6 +39,14 @@ def digests(folder):
         for name, run in RUNS.items()
     }
     return runs | {name: code.parts(path) for name, path in ITEMS.items()}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def each_text_is_parsed_once():
+    parse = functools.cache(ast.parse)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(source_index.Module, "body", property(lambda module: parse(module.text).body))
+        yield
 
 
 @pytest.fixture(scope="module")

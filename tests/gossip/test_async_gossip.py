@@ -256,6 +256,8 @@ def test_a_state_is_loaded_as_it_was_saved(tmp_path: Path) -> None:
         state = result["state"]
         again = result["again"]
         assert again.pop("age") == pytest.approx(state.pop("age"), abs=20)
+        del state["model_norm"]  # the saved model lacks averagings since its last step; the loaded one is x
+        assert again.pop("model_norm") == pytest.approx(torch.tensor(state["x"]).norm().item(), rel=1e-5)
         assert state == again
         assert state["x"] != state["x_tilde"]
         assert state["counts"]["steps"] == 20

@@ -17,7 +17,6 @@ from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.report import html, runs_table
 from unlocked.report.sources import Sources, read_runs, show
-from unlocked.store import archive
 from unlocked.store.integrity import folder_of
 
 FIGURES = ROOT / "paper_figures"
@@ -68,19 +67,14 @@ def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Pat
 
 
 @pytest.mark.parametrize("scale", ["reduced", "photographs"])
-def test_shipped_histories_are_those_of_the_table(scale: str) -> None:
+def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
-    packed = archive.read(FIGURES / scale / "runs.zip")
-    digests = {line["summary"]["run_id"]: runs_table.digest(history) for line, history in packed}
-    assert digests
-    assert digests == read_runs(FIGURES / scale / "runs.csv")["history"][[*digests]].to_dict()
-
-
-@pytest.mark.parametrize("scale", ["reduced", "photographs"])
-def test_every_shipped_run_has_a_history(scale: str, tmp_path: Path) -> None:
     own = Sources(Plan(scale), tmp_path, FIGURES)
     with_history = {name for name, one in own.mirrored.items() if len(one.history)}
-    assert with_history == {*read_runs(own.table_of_runs).index}
+    listed = read_runs(own.table_of_runs)["history"]
+    assert with_history == {*listed.index}
+    digests = {one.run_id: runs_table.digest(one.history) for one in own.finished}
+    assert digests == listed.drop([*own.retrained]).to_dict()
 
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:

@@ -5,7 +5,6 @@ import json
 import math
 import re
 import shutil
-from collections import Counter
 from contextlib import nullcontext
 
 import pytest
@@ -92,8 +91,12 @@ def uploaded(sources, monkeypatch, home):
     return found
 
 
-def test_runs_without_shipped_histories_are_marked(three, made, monkeypatch, tmp_path):
+def test_runs_without_shipped_histories_are_marked_and_diverged_ones_in_no_mean(three, made, monkeypatch, tmp_path):
+    lost = dataclasses.replace(made.records[3], summary=made.records[3].summary | {"status": "diverged"})
+    runs_table.table(made).head(4).to_csv(three.table_of_runs, index=False)
+    archive.pack([made.records[0], lost], three.shipped_runs)
     there = uploaded(three, monkeypatch, tmp_path)
+    assert there.pop(lost.run_id)["summary"]["status"] == "diverged"
     found = [there.pop(one.run_id) for one in made.records[:3]]
     assert not there
     assert [len(run["history"]) for run in found] == [2, 2, 0]
@@ -105,13 +108,7 @@ def test_runs_without_shipped_histories_are_marked(three, made, monkeypatch, tmp
     report = reports.write(three)[0].read_text()
     assert "1 of 3 runs (tag history:retrained)" in report
     assert "1 of 3 runs (tag history:none)" in report
-
-
-def test_a_diverged_run_is_uploaded_but_counts_in_no_mean(three, made, monkeypatch, tmp_path):
-    lost = dataclasses.replace(made.records[1], summary=made.records[1].summary | {"status": "diverged"})
-    archive.pack([made.records[0], lost], three.shipped_runs)
-    assert uploaded(three, monkeypatch, tmp_path)[lost.run_id]["summary"]["status"] == "diverged"
-    assert "Not shown: 1 run that diverged" in reports.write(three)[0].read_text()
+    assert "Not shown: 1 run that diverged" in report
 
 
 @pytest.mark.parametrize(("losses", "rows", "waiting"), [(1, 2, 0), (2, 0, 1)])
@@ -188,14 +185,6 @@ def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
     folder = sync.replay(one, three)
     assert (seen, sync.list_run_folders(one)) == ([[]], [folder])
     assert (folder.parent / "latest-run").resolve() == folder
-
-
-def test_the_shipped_scale_has_all_runs_and_views(tmp_path):
-    sources = Sources(Plan("reduced"), tmp_path, FIGURES)
-    assert {*sources.mirrored} == {*read_runs(sources.table_of_runs).index} <= {*sources.plan.runs}
-    assert [len(view.sections[0].panels) for view in reports.views(sources)] == [5, 5, 5]
-    marks = Counter(sync.mark(one, sources) for one in sources.mirrored.values())
-    assert marks == {"": len(sources.finished), "history:retrained": len(sources.retrained)}
 
 
 @pytest.mark.long

@@ -27,6 +27,7 @@ IMPOSSIBLE = {("runtime.backend", "nccl"), ("runtime.wandb", "online")}
 # Each training is a fork of a process that has done what every such command does before it builds a training.
 FORKS = """
 import os, sys
+import sympy  # torch imports it at the first gradient, which would take most of the time of each fork
 from unlocked import cli
 from unlocked.training import runner
 runner.vision_data.load("digits")

@@ -53,11 +53,13 @@ def test_costs_of_whole_nets(name: str, shape: tuple) -> None:
     assert_close(networks.cost(name, **settings), [real])
 
 
-@pytest.mark.parametrize("shape", IN_BLOCKS_SHAPES, ids=str)
 @pytest.mark.parametrize("kind", AUXILIARIES)
 @pytest.mark.parametrize("name", IN_BLOCKS)
-def test_costs_of_nets_in_blocks(name: str, kind: str, shape: tuple) -> None:
-    assert_costs_of_blocks(name, kind, shape)
+def test_costs_of_nets_in_blocks(name: str, kind: str) -> None:
+    """Each shape meets each net and each kind of auxiliary net."""
+    first = ([*AUXILIARIES].index(kind) + [*IN_BLOCKS].index(name)) % 3
+    for shape in IN_BLOCKS_SHAPES[first::3]:
+        assert_costs_of_blocks(name, kind, shape)
 
 
 @pytest.mark.parametrize(

@@ -255,11 +255,13 @@ def test_wandb_reports_and_views_of_every_scale(plans, scale, results, pretend):
     """The shipped scales with one more run, and the others with only that run."""
     pretend(*runs_of(plans[scale], f"{MISSING} seed=0").values())
     sources = Sources(plans[scale], results, results.parent / "paper_figures")
-    if plans[scale].scale.head.shipped:
+    if scale in ("reduced", "photographs"):
         sources = replace(sources, figures=FIGURES)
     _, forward = reports.write(sources)
     assert f"item:{TABLE}" in forward.read_text()
-    assert [view._to_model() for view in reports.views(sources)]
+    views = [*reports.views(sources)]
+    assert [view._to_model() for view in views]
+    assert scale != "reduced" or [len(view.sections[0].panels) for view in views] == [5, 5, 5]
 
 
 def test_other_metrics_are_listed(capsys):
@@ -304,3 +306,4 @@ def test_a_dry_run_shows_the_choice_within_its_targets(tmp_path):
     assert [turn for turn, _ in chosen[:4]] == ["headline"] * 3 + ["first seed"]
     assert {name for _, name in chosen} == {*re.findall(r"wildcards: paper=acid, run=(\S+)", done.stdout)}
     assert f"with 2 at a time; {30 - len(chosen)} more are left" in done.stdout
+    assert not (tmp_path / "results").exists()

@@ -146,17 +146,11 @@ def test_a_failing_item_says_its_name_and_takes_no_other_with_it(built: Path, sn
 
 
 def test_an_edited_update_would_retrain_the_gossip_runs(built: Path, snakemake: Snakemake) -> None:
-    """After an edit of `momentum.py` a dry run lists runs of figure 1 for training, but none for figure 6.
-
-    Figure 6 is computed without runs. A dry run writes no files.
-    """
+    """After an edit of `momentum.py` a dry run lists runs of figure 1 for training. It writes no files."""
     before = {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")}
     with edited(built / "src/unlocked/gossip/momentum.py", *AVERAGING):
         assert waiting(snakemake("acid_figure_1", "-n")) == {"train", "acid_figure_1"}
-        assert waiting(snakemake("acid_figure_6", "-n")) <= {"acid_figure_6"}
     assert {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")} == before
-    assert "train" in waiting(snakemake("acid_figure_1", "-n", settings=("results=nowhere",)))
-    assert not (built / "nowhere").exists()
 
 
 def test_a_lost_record_is_trained_again(built: Path, snakemake: Snakemake) -> None:

@@ -79,7 +79,8 @@ class _Pairs:
         self._added, _ = sources._gather([*dict.fromkeys(addition.runs.values())])
         names = {old: new for old, new in addition.runs.items() if new in self._added.runs.index}
         runs = self._added.runs.loc[[*names.values()]].set_axis(pd.Index(names, name="run", dtype="str"))
-        runs = runs.drop(columns=[*sources.settings_of(names.values())]).join(sources.settings_of(names), rsuffix="_")
+        runs = runs.drop(columns=[*sources.settings_of(names.values())])
+        runs = runs.join(sources.settings_of(names).drop(columns=[*runs], errors="ignore"))
         history = self._added.history
         histories = [history[history["run"] == new].assign(run=old) for old, new in names.items()]
         self._frames = Frames(runs, pd.concat(histories or [history], ignore_index=True))
