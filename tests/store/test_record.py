@@ -314,8 +314,11 @@ def test_provenance(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     made = provenance.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (None, False)
     (tmp_path / "file").write_text("1")
-    for words in (["init", "-q"], ["add", "file"], ["commit", "-q", "-m", "first"]):
+    (tmp_path / "paper_figures").mkdir()
+    (tmp_path / "paper_figures" / "table").write_text("shipped")
+    for words in (["init", "-q"], ["add", "."], ["commit", "-q", "-m", "first"]):
         subprocess.run([*git, *words], check=True)
+    (tmp_path / "paper_figures" / "table").write_text("drawn again")
     head = subprocess.run([*git, "rev-parse", "HEAD"], check=True, capture_output=True, text=True).stdout.strip()
     made = provenance.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (head, False)

@@ -36,7 +36,10 @@ def git_describe() -> str:
     """Return the commit of the code, with `-dirty` if files were changed since; empty outside a repository."""
     if paths.SOURCE is None:
         return paths.installed_commit() or ""
-    return (source_index.git("describe", "--always", "--abbrev=40", "--exclude=*", "--dirty") or b"").decode().strip()
+    commit = (source_index.git("rev-parse", "--verify", "HEAD") or b"").decode().strip()
+    outputs = ":!paper_figures"  # the workflow itself changes the shipped files
+    changes = commit and source_index.git("--no-optional-locks", "status", "--porcelain", "-uno", "--", outputs)
+    return f"{commit}-dirty" if changes else commit
 
 
 def processor_name() -> str:
