@@ -255,7 +255,7 @@ def test_wandb_reports_and_views_of_every_scale(plans, scale, results, pretend):
     """The shipped scales with one more run, and the others with only that run."""
     pretend(*runs_of(plans[scale], f"{MISSING} seed=0").values())
     sources = Sources(plans[scale], results, results.parent / "paper_figures")
-    if scale in ("reduced", "photographs"):
+    if plans[scale].scale.head.shipped:
         sources = replace(sources, figures=FIGURES)
     _, forward = reports.write(sources)
     assert f"item:{TABLE}" in forward.read_text()
