@@ -152,8 +152,7 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
     assert (tmp_path / "paper_figures/quick/acid/figure_1.pdf").is_file()
     config = next((tmp_path / "results").rglob("config.yaml"))
     own = [f"{command} --set {few}" for command in ("plan", "item acid_figure_1", "runs", "browse")]
-    own = ["doctor", *own, "docs"]
-    done = python("-c", COMMANDS, f"train {config} --results again", *own, "report --scale reduced")
+    done = python("-c", COMMANDS, f"train {config} --results again", "doctor", *own, "docs", "report --scale reduced")
     assert done.returncode == 0, done.stderr
     page = (tmp_path / "results/reduced/report.html").read_text()
     assert "shipped with this version" in page
