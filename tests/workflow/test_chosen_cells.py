@@ -294,6 +294,7 @@ def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, result
     shutil.rmtree("paper_figures")
     done = finish(snakemake(settings=("cells=acid_table_4 method=allreduce workers=32,64", "device=cuda:99")), tmp_path)
     assert done.returncode == 1
+    assert archive.list_ids(table.with_suffix(".zip")) == {trained.run_id}
     assert re.search(
         rf"{ours} \| +\*93.7 ± 0.3\* \| +not run", (tmp_path / "paper_figures/quick/acid/table_4.md").read_text()
     )

@@ -235,8 +235,16 @@ class Display:
         if self.setup.choice and self.progress and (held := self.progress._list_held_back()):
             say("drawing them without the runs that failed")
             self._run_command("item", *held, stdout=subprocess.DEVNULL)
+            self._pack_runs()
             self._show_cells()
         explain_failure(self.setup)
+
+    def _pack_runs(self) -> None:
+        """Add the finished runs to the table of runs, whose rule Snakemake leaves out after a failure."""
+        setup = self.setup
+        if setup._packs_runs and Inventory(setup.plan, setup.results, setup.figures).recorded:
+            table = setup.figures / setup.plan.scale.name / "runs.csv"
+            self._run_command("runs", "--out", str(table), stdout=subprocess.DEVNULL)
 
     def _show_cells(self) -> None:
         """Print the selected cells with our values beside the published ones, or else how many have a result."""
