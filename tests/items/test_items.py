@@ -483,10 +483,7 @@ def test_the_papers_items_survive_a_method_that_diverged(of, tmp_path, name):
     lost = diverged(context, (runs["guess"] == "local") & (runs["auxiliary"] == "cnn"))
     item = made(lost)
     assert item.numbers["diverged"].sum() > 0
-    if isinstance(item, Table):
-        assert len(output.save(item, tmp_path / "item", lost)) >= 4
-    else:
-        item.canvas.draw_without_rendering()
+    assert len(output.save(item, tmp_path / "item", lost)) >= 4
 
 
 # Runs that diverged
