@@ -6,6 +6,7 @@ Each rank is a process of its own, forked from a process that has already import
 from __future__ import annotations
 
 import contextlib
+import gc
 import itertools
 import os
 import signal
@@ -69,6 +70,7 @@ def run(folder: Path, workers: int, task: Task, *arguments: Any, last: int = 0, 
 
 def _rank(end: Connection, place: tuple[str, int, int], task: Task, arguments: tuple) -> None:
     method, rank, workers = place
+    gc.freeze()  # else searching the objects copies all memory that this fork shares with its parent
     torch.set_num_threads(1)
     dist.init_process_group("gloo", init_method=method, rank=rank, world_size=workers)
     end.send(task(rank, *arguments))

@@ -47,16 +47,23 @@ def read_yaml(path: Path) -> dict[str, Any]:
     Raises `SettingError` if the file cannot be read or does not contain a mapping.
     """
     try:
-        loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(path.read_text(encoding="utf-8"))
-        node = loader.get_single_node()
-        for name in find_repeated_keys(node):
-            say(f"{path}: {name} is set twice; the last value is used")
-        values = loader.construct_document(node) if node else None
+        values, repeated = pickle.loads(_parse_yaml(path.read_text(encoding="utf-8")))
     except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
         raise SettingError("config file", str(path), one_line(error)) from None
+    for name in repeated:
+        say(f"{path}: {name} is set twice; the last value is used")
     if not isinstance(values, dict):
         raise SettingError("config file", str(path), "must be a mapping of settings")
     return values
+
+
+@functools.lru_cache(maxsize=32)
+def _parse_yaml(text: str) -> bytes:
+    """Return the values and the repeated keys of a document, pickled so that every caller gets its own copy."""
+    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(text)
+    node = loader.get_single_node()
+    repeated = [*find_repeated_keys(node)]
+    return pickle.dumps((loader.construct_document(node) if node else None, repeated))
 
 
 def find_repeated_keys(node: yaml.Node | None) -> Iterator[str]:
@@ -130,9 +137,15 @@ def to_plain(values: Any) -> dict[str, Any]:
     return {str(key): value for key, value in resolved.items()}
 
 
+@functools.lru_cache(maxsize=16)
+def _create_nodes(pickled: bytes) -> DictConfig:
+    """Return a mapping as OmegaConf holds it. Cached, because OmegaConf is slow."""
+    return DictConfig(pickle.loads(pickled))
+
+
 def resolver(scale: Scale) -> Callable[[Mapping[str, Any]], dict[str, Any]]:
     """Return a function that replaces references like `${scale.acid.workers}` in a mapping by the scale's values."""
-    known = OmegaConf.create({"scale": scale.plain()})
+    known = _create_nodes(pickle.dumps({"scale": scale.plain()}))
 
     def by_length(last: re.Match[str]) -> str:
         return f"${{{last[1]}[{len(OmegaConf.select(known, last[1]) or ()) - 1}]}}"

@@ -79,8 +79,10 @@ def start_local(run: ProcessRun, data: Dataset) -> tuple[Channel, BaseProcess]:
     All workers are forked from one process that has already imported torch.
     """
     context = multiprocessing.get_context("forkserver")
-    # DistributedDataParallel imports torch._dynamo, which takes three CPU seconds: do it once, not in each worker
-    context.set_forkserver_preload([__name__, *(["torch._dynamo"] if run.method == "allreduce" else [])])
+    # Slow imports of `topology.chi` and of DistributedDataParallel: do them once, not in each worker.
+    context.set_forkserver_preload(
+        [__name__, "scipy.linalg", *(["torch._dynamo"] if run.method == "allreduce" else [])]
+    )
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # idle threads must not spin, because workers share cores
     here, there = socket.socketpair()
     process = context.Process(target=main, args=(there, run, data, [*_plugins.LOADED.values()]), daemon=True)
