@@ -152,11 +152,14 @@ def test_hours_keep_their_order_and_go_on(plans, results, pretend):
 
 
 def test_costs_follow_this_machine(plan, results, pretend):
-    first, second = runs_of(plan, f"{MISSING} seed=0,1").values()
-    pretend(first, seconds=10 * first.estimate().seconds)
-    assert Inventory(plan, results, results).estimate_seconds(second.id) == pytest.approx(
-        10 * second.estimate().seconds, abs=1
-    )
+    """Small copies of Imagenette are decoded faster than expected, which says nothing about CIFAR-10."""
+    expected = {}
+    for cells, factor in ((f"{MISSING} seed=0,1", 10), ("forward_gradient data.name=imagenette", 0.2)):
+        first, second, *_ = runs_of(plan, cells).values()
+        pretend(first, seconds=factor * first.estimate().seconds)
+        expected[second.id] = factor * second.estimate().seconds
+    inventory = Inventory(plan, results, results)
+    assert {name: inventory.estimate_seconds(name) for name in expected} == pytest.approx(expected, abs=1)
 
 
 def test_hours_skip_data_that_must_be_fetched_by_hand(plan, results):

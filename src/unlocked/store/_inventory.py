@@ -51,13 +51,22 @@ class Inventory:
     def estimate_seconds(self, name: str) -> float:
         """Return a run's estimated time, corrected by how long finished runs took against their estimates."""
         run = self.runs[name]
-        return run.estimate().seconds * self._slowness(run.paper, run.device, run.runtime.threads) + STARTING
+        slowness = self._slowness(run.paper, run.device, run.runtime.threads, bool(run.decoding_seconds(1)))
+        return run.estimate().seconds * slowness + STARTING
 
-    def _measure_slowness(self, paper: str, device: str, threads: int) -> float:
-        """Return measured over estimated time of a paper's runs on this processor and device, else of shipped ones."""
-        alike = {name: run for name, run in self.runs.items() if (run.paper, run.device) == (paper, device)}
+    def _measure_slowness(self, paper: str, device: str, threads: int, decodes: bool) -> float:
+        """Return measured over estimated time of a paper's runs on this processor and device, else of shipped ones.
+
+        The time to decode images depends on the size of this machine's copies. So runs that do it count only for
+        each other, and shipped ones not at all.
+        """
+        alike = {
+            name: run
+            for name, run in self.runs.items()
+            if (run.paper, run.device, bool(run.decoding_seconds(1))) == (paper, device, decodes)
+        }
         timed = [pair for name in sorted(self.recorded & alike.keys()) for pair in self._time_here(name, threads)]
-        if not timed and device == "cpu":
+        if not timed and device == "cpu" and not decodes:
             timed = [(run, self.packed[name]) for name, run in alike.items() if self.packed.get(name)]
         estimated = sum(run.estimate().seconds for run, _ in timed)
         return sum(seconds for _, seconds in timed) / estimated if estimated else 1.0
