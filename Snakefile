@@ -14,7 +14,9 @@ from snakemake.utils import min_version
 
 sys.path.insert(0, f"{workflow.current_basedir}/src")
 from unlocked._utils import paths
+from unlocked.training import allocator
 
+allocator.collect_seldom()
 try:
     from unlocked.workflow import rules as flow
 except ModuleNotFoundError as error:

@@ -18,6 +18,9 @@ if (processor := Path("/proc/cpuinfo")).exists() and " avx512bw" in processor.re
     # Behave as on processors without AVX-512; papers/test_instruction_sets.py tests the other instruction sets.
     os.environ.setdefault("ONEDNN_MAX_CPU_ISA", "AVX2")
     os.environ.setdefault("ATEN_CPU_CAPABILITY", "avx2")
+os.environ["PYTHONPATH"] = os.pathsep.join(
+    filter(None, [os.environ.get("PYTHONPATH"), str(Path(__file__).with_name("startup"))])
+)
 
 import pytest
 import yaml
@@ -70,8 +73,9 @@ def in_a_fresh_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
 @pytest.fixture(scope="module", autouse=True)
 def with_a_small_heap() -> None:
     """Hide libraries and earlier tests from the garbage collector, which would search them again and again."""
-    allocator.collect_seldom()
+    allocator.keep_freed_memory()
     gc.collect()
+    allocator.release_freed_memory()
     gc.freeze()
 
 

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 import torch
 
+from scales import read_plan
 from unlocked import cli
 from unlocked.forward_gradient import per_sample
 from unlocked.forward_gradient.memory import peak_bytes
@@ -163,7 +164,7 @@ def test_every_table_is_measured(gpu: Any, monkeypatch: pytest.MonkeyPatch, tmp_
         assert all(0 < row["ms per gradient"] < math.inf for row in found[table])
     whole = {scale: [row for row in found["hours"] if row["scale"] == scale] for scale in ("gpu", "paper")}
     for scale, rows in whole.items():
-        assert sum(row["runs"] for row in rows) == len(gpu.Plan(scale).runs)
+        assert sum(row["runs"] for row in rows) == len(read_plan(scale).runs)
         assert all((row["measured hours"] != row["estimated hours"]) == (row["data"] != "none") for row in rows)
     page = (tmp_path / "gpu.md").read_text()
     assert "no GPU: a trial of the script" in page

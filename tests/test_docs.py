@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import functools
 import json
 import os
 import re
@@ -74,6 +75,11 @@ def test_commands(line: str, plan: Plan) -> None:
         assert rest[0] in ("leet", "sync", "sweep", "agent"), line
 
 
+@functools.cache
+def check_settings(**settings: object) -> None:
+    Setup.read_or_exit(settings)
+
+
 def check_workflow(words: list[str], plan: Plan) -> None:
     """Check that the named items, rules and files exist, and that the settings after `--config` are valid."""
     rules = set(re.findall(r"^rule (\w+)", WORKFLOW, re.MULTILINE))
@@ -84,7 +90,7 @@ def check_workflow(words: list[str], plan: Plan) -> None:
         if word == "--config":
             pairs = (pair.split("=", 1) for pair in words)
             values = {key: int(value) if value.isdigit() else value for key, value in pairs}  # as Snakemake reads them
-            Setup.read_or_exit({key: value for key, value in values.items() if key != "key"})
+            check_settings(**{key: value for key, value in values.items() if key != "key"})
             return
         if word in options:
             words = words[1:]

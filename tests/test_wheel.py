@@ -12,11 +12,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import yaml
 
 from unlocked import cli
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 
+QUICK = "configs/scales/quick.yaml"
 NEEDED = {"torch", "numpy", "networkx"}
 # Runs with only the wheel on the path, and cannot import libraries that only the artifact needs.
 SCRIPT = """
@@ -162,7 +164,16 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
 
 
 @pytest.mark.slow
-def test_the_page_on_own_methods_can_be_followed(site: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("short", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_the_page_on_own_methods_can_be_followed(short: bool, site: Path, tmp_path: Path) -> None:
+    """The commands are run as they are written. With `short`, the installed scale has fewer steps and evaluations."""
+    scale = yaml.safe_load((ROOT / QUICK).read_text())
+    if short:
+        scale["acid"]["large"]["epochs"] = 1
+        scale["acid"]["training"]["evaluation"]["points"] = 2
+        scale["forward_gradient"]["training"]["optim"]["epochs"] = 0.2
+        scale["forward_gradient"]["training"]["evaluation"]["points"] = 1
+    (site / "unlocked/shipped" / QUICK).write_text(yaml.safe_dump(scale, sort_keys=False))
     for path in (ROOT / "examples").glob("my_*.py"):
         assert len(path.read_text().splitlines()) <= 30
         shutil.copy(path, tmp_path)

@@ -1,11 +1,11 @@
 """Tests the papers' printed cells: which runs they get, how they stand beside ours, and our agreement with them."""
 
-import functools
 from dataclasses import replace
 
 import pandas as pd
 import pytest
 
+from scales import read_plan
 from unlocked.errors import SettingError
 from unlocked.items import latex
 from unlocked.items.agreement import correlate_ranks, draw_agreement, measure_agreement
@@ -28,11 +28,6 @@ NUMBERED = {
 TABLES = [f"forward_gradient_table_{number}" for number in range(2, 13)]
 
 
-@functools.cache
-def plan_of(scale):
-    return Plan(scale, only=[*NUMBERED, "forward_gradient_agreement"])
-
-
 def context_with(plan, name, accuracy):
     """Return an item's context as if each of its runs had ended with `accuracy(run)`."""
     item = plan.item(name)
@@ -43,7 +38,7 @@ def context_with(plan, name, accuracy):
 
 @pytest.mark.parametrize("scale", SCALES)
 def test_every_scale_has_the_papers_items_under_their_numbers(scale):
-    plan = plan_of(scale)
+    plan = read_plan(scale)
     assert {name: item.config.label for name, item in plan.items.items() if item.config.label} == NUMBERED
     for name in TABLES:
         first = "In the paper's setting: " if scale == "paper" else ("Not the paper's setting: ", "The paper's setting")
@@ -51,12 +46,12 @@ def test_every_scale_has_the_papers_items_under_their_numbers(scale):
 
 
 def test_all_printed_values_are_shown():
-    cells = [cell for name in NUMBERED for cell in plan_of("quick").item(name).cells]
+    cells = [cell for name in NUMBERED for cell in read_plan("quick").item(name).cells]
     assert len(cells) == 530 == sum(len(published.read_cells(paper)) for paper in COUNTS)
 
 
 def test_the_paper_scale_trains_every_cell_of_forward_gradients():
-    plan = plan_of("paper")
+    plan = read_plan("paper")
     for cell in (cell for name in TABLES for cell in plan.item(name).cells):
         runs = [flatten(plan.runs[name].identity()) for name in cell.runs]
         assert [run["seed"] for run in runs] == list(range(cell.repeats or 1)), cell
@@ -107,7 +102,7 @@ def test_the_paper_scale_trains_every_cell_of_forward_gradients():
     ],
 )
 def test_each_method_has_its_published_learning_rate(table, settings, rate, every):
-    plan = plan_of("paper")
+    plan = read_plan("paper")
     cells = plan.item(f"forward_gradient_table_{table}").cells
     first = next(cell for cell in cells if {*settings.split()} <= {*cell.settings.values()})
     optim = plan.runs[first.runs[0]].optim
@@ -151,7 +146,7 @@ def test_a_wrong_translation_is_one_line(change, words):
 @pytest.mark.parametrize("name", TABLES)
 def test_a_run_stands_beside_the_value_of_its_cell(name):
     """If every run ends at its cell's published value, each of our columns equals its neighbour."""
-    plan = plan_of("paper")
+    plan = read_plan("paper")
     values = {run: float(cell.value) / 100 for cell in plan.item(name).cells for run in cell.runs}
     table = draw_item(plan.item(name), context_with(plan, name, lambda run: values[run.id]))
     pairs = [(row[k], row[k + 1]) for row in table.rows for k in range(1, len(row), 2)]
@@ -162,7 +157,7 @@ def test_a_run_stands_beside_the_value_of_its_cell(name):
 
 
 def test_a_method_with_several_learning_rates_refers_to_those_of_its_cells():
-    plan = plan_of("paper")
+    plan = read_plan("paper")
     several, single = (
         draw_item(plan.item(name), context_with(plan, name, lambda run: 0.5))
         for name in ("forward_gradient_table_2", "forward_gradient_table_4")
@@ -200,7 +195,7 @@ def test_published_values_do_not_pass_for_ours():
 
 
 def test_the_paper_agrees_with_itself():
-    plan = plan_of("paper")
+    plan = read_plan("paper")
     name = "forward_gradient_agreement"
     values = {run: float(cell.value) / 100 for cell in plan.item(name).cells for run in cell.runs}
     for sign, share in ((1, 1), (-1, 0)):

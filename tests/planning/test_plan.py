@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from scales import read_plan
 from unlocked import fingerprint
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
@@ -23,7 +24,7 @@ from unlocked.workflow import rules
 
 @pytest.fixture(scope="module")
 def plans() -> dict[str, Plan]:
-    return {scale: Plan(scale) for scale in config.scale_names()}
+    return {scale: read_plan(scale) for scale in config.scale_names()}
 
 
 @pytest.fixture(scope="module")

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
+from scales import read_plan
 from unlocked.errors import SettingError
 from unlocked.planning import resources
-from unlocked.planning.plan import Plan
 from unlocked.planning.resources import estimate_job
 from unlocked.training import runner
 
@@ -89,7 +89,7 @@ def test_what_a_machine_has_is_not_refused(tiny_run: Any, monkeypatch: pytest.Mo
     If a launcher started the processes of a run, only the memory of this process counts.
     """
     for scale in ("quick", "reduced"):
-        for run in Plan(scale).runs.values():
+        for run in read_plan(scale).runs.values():
             runner.check_machine(run)
     run = tiny_run({"engine": "processes", "workers": 100})
     monkeypatch.setattr(runner.launcher, "set_rank_variables", lambda: object())

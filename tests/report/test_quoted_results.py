@@ -10,11 +10,11 @@ from urllib.parse import unquote
 import pandas as pd
 import pytest
 
+from scales import read_plan
 from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
-from unlocked.planning.plan import Plan
 from unlocked.report import docs, docs_blocks, gallery, headline, html, html_images, overview
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.tracking import reports
@@ -28,7 +28,7 @@ def read_page(name):
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory):
-    return Sources(Plan("photographs"), tmp_path_factory.mktemp("nothing"), FIGURES)
+    return Sources(read_plan("photographs"), tmp_path_factory.mktemp("nothing"), FIGURES)
 
 
 @pytest.fixture(scope="module")

@@ -11,6 +11,7 @@ import pandas as pd
 import pytest
 
 from fakes import fake_sources
+from scales import read_plan
 from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.planning.plan import Plan
@@ -130,7 +131,7 @@ def test_a_claim_is_judged_once_its_runs_are_shipped(plan, tmp_path, monkeypatch
 
 @pytest.mark.parametrize("scale", ["photographs", "reduced"])
 def test_a_shipped_scale_trains_exactly_the_shipped_runs(scale):
-    assert {*Plan(scale).default_runs} == {*pd.read_csv(FIGURES / scale / "runs.csv", usecols=["run"])["run"]}
+    assert {*read_plan(scale).default_runs} == {*pd.read_csv(FIGURES / scale / "runs.csv", usecols=["run"])["run"]}
 
 
 def test_all_that_photographs_builds_was_shipped() -> None:

@@ -11,6 +11,7 @@ import pandas as pd
 import pytest
 
 from fakes import fake_sources
+from scales import read_plan
 from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
@@ -27,7 +28,7 @@ TABLE = pd.read_csv(FIGURES / "reduced" / "runs.csv")
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
     """Return the sources of the reduced scale as shipped, without records."""
-    return Sources(Plan("reduced"), tmp_path_factory.mktemp("nothing"), ONLY_SHIPPED)
+    return Sources(read_plan("reduced"), tmp_path_factory.mktemp("nothing"), ONLY_SHIPPED)
 
 
 def test_the_page_shows_what_was_shipped(sources: Sources) -> None:
@@ -69,7 +70,7 @@ def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Pat
 @pytest.mark.parametrize("scale", ["reduced", "photographs"])
 def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
-    own = Sources(Plan(scale), tmp_path, FIGURES)
+    own = Sources(read_plan(scale), tmp_path, FIGURES)
     with_history = {name for name, one in own.mirrored.items() if len(one.history)}
     listed = read_runs(own.table_of_runs)["history"]
     assert with_history == {*listed.index}

@@ -12,6 +12,7 @@ from wandb_workspaces.reports.v2.internal import Spec
 from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 
 from fakes import SMALL, fake_record, fake_sources, wandb_here
+from scales import read_plan
 from unlocked.errors import DataError
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
@@ -192,7 +193,7 @@ def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
 @pytest.mark.parametrize("scale", ["reduced", "photographs"])
 def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
     """The server gets every run of the shipped table, with all steps of its history and its final accuracy."""
-    sources = Sources(Plan(scale), tmp_path / "results", FIGURES)
+    sources = Sources(read_plan(scale), tmp_path / "results", FIGURES)
     there = uploaded(sources, monkeypatch, tmp_path)
     table = read_runs(sources.table_of_runs)
     assert {*there} == {*table.index}

@@ -11,6 +11,7 @@ import pandas as pd
 import pytest
 
 from flow import finish, snakemake
+from scales import read_plan
 from unlocked import cli
 from unlocked.errors import SettingError
 from unlocked.items.agreement import measure_agreement
@@ -34,7 +35,7 @@ ORIGINAL = {"copies": "", "checksum": "0" * 64}
 
 @pytest.fixture(scope="module")
 def plans():
-    return {scale: Plan(scale) for scale in SCALES}
+    return {scale: read_plan(scale) for scale in SCALES}
 
 
 @pytest.fixture

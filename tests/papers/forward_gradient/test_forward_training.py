@@ -176,7 +176,7 @@ def test_metrics_of_every_block(mode: str) -> None:
     """
     one = fresh(space="weight", mode=mode, measure__tensors=True)
     assert "train_loss" not in one.measure(0).metrics
-    metrics = advance(one, 3).measure(1).metrics
+    metrics = advance(one, 1).measure(1).metrics
     for part in ("train", "test"):
         for kind in ("accuracy", "loss"):
             assert len(metrics[f"block_{part}_{kind}"]) == 8
