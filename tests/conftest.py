@@ -73,9 +73,8 @@ def in_a_fresh_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
 @pytest.fixture(scope="module", autouse=True)
 def with_a_small_heap() -> None:
     """Hide libraries and earlier tests from the garbage collector, which would search them again and again."""
-    allocator.keep_freed_memory()
+    allocator.collect_seldom()
     gc.collect()
-    allocator.release_freed_memory()
     gc.freeze()
 
 
