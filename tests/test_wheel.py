@@ -18,7 +18,6 @@ from unlocked import cli
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 
-QUICK = "configs/scales/quick.yaml"
 NEEDED = {"torch", "numpy", "networkx"}
 # Runs with only the wheel on the path, and cannot import libraries that only the artifact needs.
 SCRIPT = """
@@ -80,7 +79,7 @@ def test_the_wheel_brings_what_the_methods_need_and_an_extra_the_rest(wheel: Pat
     assert {"omegaconf", "pandas", "snakemake", "wandb"} <= rest
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a folder for PYTHONPATH with the unpacked wheel. It is outside of the checkout."""
     folder = tmp_path_factory.mktemp("site")
@@ -167,13 +166,14 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
 @pytest.mark.parametrize("short", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_the_page_on_own_methods_can_be_followed(short: bool, site: Path, tmp_path: Path) -> None:
     """The commands are run as they are written. With `short`, the installed scale has fewer steps and evaluations."""
-    scale = yaml.safe_load((ROOT / QUICK).read_text())
     if short:
+        quick = site / "unlocked/shipped/configs/scales/quick.yaml"
+        scale = yaml.safe_load(quick.read_text())
         scale["acid"]["large"]["epochs"] = 1
         scale["acid"]["training"]["evaluation"]["points"] = 2
         scale["forward_gradient"]["training"]["optim"]["epochs"] = 0.2
         scale["forward_gradient"]["training"]["evaluation"]["points"] = 1
-    (site / "unlocked/shipped" / QUICK).write_text(yaml.safe_dump(scale, sort_keys=False))
+        quick.write_text(yaml.safe_dump(scale, sort_keys=False))
     for path in (ROOT / "examples").glob("my_*.py"):
         assert len(path.read_text().splitlines()) <= 30
         shutil.copy(path, tmp_path)

@@ -33,14 +33,9 @@ SHIPPED = f"{TABLE} model.name=resnet18_8 auxiliary=linear"
 ORIGINAL = {"copies": "", "checksum": "0" * 64}
 
 
-@pytest.fixture(scope="module")
-def plans():
-    return {scale: read_plan(scale) for scale in SCALES}
-
-
 @pytest.fixture
-def plan(plans):
-    return plans["photographs"]
+def plan():
+    return read_plan("photographs")
 
 
 @pytest.fixture
@@ -72,16 +67,16 @@ def draw(plan, results, name=TABLE):
 
 
 @pytest.mark.parametrize("scale", SCALES)
-def test_every_cell_and_curve_can_be_asked_for(plans, scale):
-    cells = select_cells(plans[scale], "")
+def test_every_cell_and_curve_can_be_asked_for(scale):
+    cells = select_cells(read_plan(scale), "")
     assert len(cells) == 510
     assert all(one.runs for one in cells)
-    assert all(curve.possible for item in plans[scale].items.values() for curve in item.curves)
+    assert all(curve.possible for item in read_plan(scale).items.values() for curve in item.curves)
 
 
-def test_quick_leaves_nothing_out(plans):
-    assert all(one.cell.runs for one in select_cells(plans["quick"], ""))
-    assert not any(item.left_out for item in plans["quick"].items.values())
+def test_quick_leaves_nothing_out():
+    assert all(one.cell.runs for one in select_cells(read_plan("quick"), ""))
+    assert not any(item.left_out for item in read_plan("quick").items.values())
 
 
 def test_the_words_of_a_cell_select_it_alone(plan):
@@ -133,8 +128,8 @@ def test_too_few_hours_name_enough(plan, results):
     assert len(choose(plan, results, hours=float(str(refusal.value).rpartition("=")[2])).runs) == 1
 
 
-def test_hours_keep_their_order_and_go_on(plans, results, pretend):
-    plan = plans["gpu"]
+def test_hours_keep_their_order_and_go_on(results, pretend):
+    plan = read_plan("gpu")
     everything = choose(plan, results, hours=1e6).runs
     turns = [next(k for k, turn in enumerate(TURNS) if line.startswith(turn)) for line in everything.values()]
     assert turns == sorted(turns)
@@ -233,17 +228,17 @@ def test_figures_are_drawn_from_any_one_curve(plan, results):
             assert f"{len(item.curves) - 1} of the paper's experiments" in context.caption
 
 
-def test_tables_are_drawn_without_any_run(plans, results):
+def test_tables_are_drawn_without_any_run(results):
     results.mkdir()
-    for item in plans["paper"].items.values():
+    for item in read_plan("paper").items.values():
         if item.cells and item.runs and item.config.kind == "table":
-            table = build.draw_item(item, build.context_of(item, plans["paper"], results))
+            table = build.draw_item(item, build.context_of(item, read_plan("paper"), results))
             assert table.rows[0][1] == "not run", item.name
 
 
-def test_agreement_counts_shared_runs_once(plans, results):
-    item = plans["reduced"].item("forward_gradient_agreement")
-    cells = measure_agreement(build.context_of(item, plans["reduced"], results))
+def test_agreement_counts_shared_runs_once(results):
+    item = read_plan("reduced").item("forward_gradient_agreement")
+    cells = measure_agreement(build.context_of(item, read_plan("reduced"), results))
     trained = [cell.runs for cell in item.cells if cell.runs]
     assert cells["counted"].sum() == len({*trained}) < len(trained)
     assert not cells["orderings"][~cells["counted"]].any()
@@ -255,11 +250,11 @@ def test_values_that_users_added_under_the_long_headers_find_their_column():
 
 
 @pytest.mark.parametrize("scale", SCALES)
-def test_wandb_reports_and_views_of_every_scale(plans, scale, results, pretend):
+def test_wandb_reports_and_views_of_every_scale(scale, results, pretend):
     """The shipped scales with one more run, and the others with only that run."""
-    pretend(*runs_of(plans[scale], f"{MISSING} seed=0").values())
-    sources = Sources(plans[scale], results, results.parent / "paper_figures")
-    if plans[scale].scale.head.shipped:
+    pretend(*runs_of(read_plan(scale), f"{MISSING} seed=0").values())
+    sources = Sources(read_plan(scale), results, results.parent / "paper_figures")
+    if read_plan(scale).scale.head.shipped:
         sources = replace(sources, figures=FIGURES)
     _, forward = reports.write(sources)
     assert f"item:{TABLE}" in forward.read_text()
