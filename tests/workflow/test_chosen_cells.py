@@ -27,9 +27,9 @@ from unlocked.tracking import reports
 from unlocked.workflow._choice import TURNS, Request, choose_runs
 from unlocked.workflow.rules import Setup
 
-TABLE = "forward_gradient_table_6"
-MISSING = f"{TABLE} model.name=resnet18_8 auxiliary=mlp"
-SHIPPED = f"{TABLE} model.name=resnet18_8 auxiliary=linear"
+TABLE = "forward_gradient_table_12"  # one of its 18 cells is shipped
+MISSING = f"{TABLE} model.name=resnet18_8 target=global guess=local space=weight"
+SHIPPED = f"{TABLE} model.name=resnet18_8 target=local guess=local"
 ORIGINAL = {"copies": "", "checksum": "0" * 64}
 
 
@@ -159,33 +159,33 @@ def test_costs_follow_this_machine(plan, results, pretend):
 
 
 def test_hours_skip_data_that_must_be_fetched_by_hand(plan, results):
-    choice = choose(plan, results, hours=100, cells="forward_gradient_table_3")
+    choice = choose(plan, results, hours=100, cells=f"forward_gradient_table_3 {TABLE}")
     assert {plan.possible_runs[name].data.name for name in choice.runs} == {"cifar10"}
     assert any("for lack of tiny_imagenet" in line for line in choice.notes)
 
 
 def test_shipped_cells_are_trained_only_on_request(plan, results):
-    assert len(choose(plan, results, cells=TABLE).runs) == 5
-    assert len(choose(plan, results, cells=TABLE, again=True).runs) == 6
+    assert len(choose(plan, results, cells=TABLE).runs) == 17
+    assert len(choose(plan, results, cells=TABLE, again=True).runs) == 18
 
 
 def test_a_changed_scale_keeps_the_shipped_choice_and_thinning_replaces_it():
     def count(*changes):
         return [len(cell.runs) for cell in Plan("photographs", changes, only=[TABLE]).item(TABLE).cells]
 
-    assert count("forward_gradient.training.optim.epochs=3") == count() == [0, 0, 1, 0, 0, 0]
-    assert count("shipped=null") == count("forward_gradient.thinning=[]") == [3] * 6
-    assert count("forward_gradient.thinning=[{when: {auxiliary: mlp}, seeds: 1}]") == [3, 1, 3] * 2
+    assert count("forward_gradient.training.optim.epochs=3") == count() == [0] * 16 + [1, 0]
+    assert count("shipped=null") == count("forward_gradient.thinning=[]") == [3] * 18
+    assert count("forward_gradient.thinning=[{when: {guess: ntk}, seeds: 1}]") == [3] * 4 + [1] * 4 + [3] * 10
 
 
 def test_a_new_cell_stands_beside_the_shipped_ones_also_on_another_machine(plan, results, pretend, tmp_path):
     pretend(*runs_of(plan, MISSING).values())
-    shipped = pd.read_csv(FIGURES / "photographs" / "forward_gradient" / "table_6.csv")["ours"].dropna().tolist()
+    shipped = pd.read_csv(FIGURES / "photographs" / "forward_gradient" / "table_12.csv")["ours"].dropna().tolist()
     numbers, text = draw(plan, results)
     assert numbers["ours"].dropna().tolist() == [12.3, *shipped]
     assert "†" not in text
-    assert "4 of 6 cells were not run" in text
-    assert re.search(r"\| +cnn \| +\*published\* \|", text)
+    assert "16 of 18 cells were not run" in text
+    assert re.search(r"\| +16 blocks, weights \| +\*published\* \|", text)
     packed = runs_table.write(Sources(plan, results, tmp_path), tmp_path / "mine.csv")
     runs_table.restore(Sources(plan, tmp_path / "there", tmp_path), packed)
     assert draw(plan, tmp_path / "there")[1] == text
@@ -201,11 +201,8 @@ def test_runs_beyond_the_plan_are_restored(plan, results, pretend, tmp_path):
 
 @pytest.mark.parametrize("data", [ORIGINAL, {"checksum": "0" * 64}])
 def test_cells_on_another_copy_are_marked(plan, results, pretend, data):
-    pretend(
-        *runs_of(plan, "forward_gradient_table_3 data.name=cifar10 guess=ntk auxiliary=mlp space=weight").values(),
-        **data,
-    )
-    _, text = draw(plan, results, "forward_gradient_table_3")
+    pretend(*runs_of(plan, "forward_gradient_table_5 published=91.8").values(), **data)
+    _, text = draw(plan, results, "forward_gradient_table_5")
     assert re.findall(r"[\d.]+†", text) == ["12.3†"]
     assert f"† Trained on CIFAR-10, {'original' if data is ORIGINAL else 'JPEG copies 00000000'}." in text
 
