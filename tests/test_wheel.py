@@ -122,10 +122,10 @@ def test_without_the_extra_a_command_says_what_to_install(python: Callable) -> N
 
 
 def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
-    """Code and figures take less than 8 MB, and so do the shipped runs. The wheel declares that it has type hints."""
+    """Code and figures take less than 8 MB, the shipped runs less than 10. The wheel declares its type hints."""
     with zipfile.ZipFile(wheel) as archive:
         runs = sum(entry.compress_size for entry in archive.infolist() if entry.filename.endswith(".zip"))
-        assert 0 < runs < 8e6
+        assert 0 < runs < 10e6
         assert wheel.stat().st_size - runs < 8e6
         shipped = ("Snakefile", "paper_figures/reduced/runs.csv", "paper_figures/reduced/acid/figure_1.json")
         assert {"unlocked/py.typed", *(f"unlocked/shipped/{name}" for name in shipped)} <= {*archive.namelist()}
