@@ -93,6 +93,16 @@ def test_spellings_of_a_selection(plan, words):
     assert values == ["93.95", "91.90", "94.61", "93.08"]
 
 
+def test_the_data_set_selects_curves_beside_cells(plan):
+    both = f"{TABLE} forward_gradient_figure_7"
+    assert runs_of(plan, f"{both} data.name=cifar10") == runs_of(plan, both)
+
+
+def test_a_named_item_is_not_left_out_in_silence(plan, results):
+    notes = choose(plan, results, cells=f"acid_table_4 {MISSING}").notes
+    assert [note for note in notes if "nothing" in note] == ["nothing of acid_table_4 is selected: ask for it alone"]
+
+
 def test_a_cell_outside_the_grids_has_the_setting_of_its_table(plan):
     (there,) = runs_of(plan, "acid published=93.08 seed=0").values()
     (other,) = runs_of(plan, "acid published=94.56").values()

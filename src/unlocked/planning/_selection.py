@@ -19,6 +19,8 @@ from unlocked.planning.published import _parse_setting
 if TYPE_CHECKING:
     from unlocked.planning.plan import Item, Plan
 
+_IMPLIED = {"data.name": "cifar10"}  # of an experiment that names no data set
+
 
 @dataclass(frozen=True)
 class Selected:
@@ -55,6 +57,12 @@ def select_cells(plan: Plan, text: str, any_seed: bool = False) -> list[Selected
             more = "" if seed in plan.scale.seeds else "; the scale's setting `seeds` adds others"
             raise SettingError("seed", seed, f"these cells have the seeds {known}{more}")
     return [Selected(i, cell, tuple(name for name in cell.possible if seed_of[name] in seeds)) for i, cell in found]
+
+
+def note_unmatched(text: str, cells: Iterable[Selected]) -> list[str]:
+    """Return a line for each table, figure or paper that a text names but that has none of the cells."""
+    matched = {name for one in cells for name in (one.item.name, one.item.paper)}
+    return [f"nothing of {name} is selected: ask for it alone" for name in _parse_words(text)[0] if name not in matched]
 
 
 def _parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
@@ -99,7 +107,9 @@ def _filter_cells(
     candidates: Sequence[tuple[Item, TableCell]], names: Sequence[str], wanted: Mapping[str, list[Any]]
 ) -> list[tuple[Item, TableCell]]:
     """Return the candidates with the wanted settings, or raise `SettingError` with the nearest selection."""
-    described = [{**cell.settings, "published": _parse_setting(cell.value or "none")} for _, cell in candidates]
+    described = [
+        {**_IMPLIED, **cell.settings, "published": _parse_setting(cell.value or "none")} for _, cell in candidates
+    ]
     for key, values in wanted.items():
         choose("cells: setting", key, [*dict.fromkeys(name for one in described for name in one), "seed"])
         known = dict.fromkeys(_format_value(one.get(key)) for one in described)

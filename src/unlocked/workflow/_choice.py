@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from unlocked._utils.units import human_time, join_words, plural
 from unlocked.errors import SettingError
 from unlocked.items.cell import matches
-from unlocked.planning._selection import Selected, select_cells
+from unlocked.planning._selection import Selected, note_unmatched, select_cells
 from unlocked.planning.plan import Item, Plan
 from unlocked.store._inventory import Inventory
 from unlocked.vision import data
@@ -53,7 +53,7 @@ def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
     is_done = inventory.is_valid if request.again else inventory.has_result
     seconds = {name: inventory.estimate_seconds(name) for name in turns if not is_done(name)}
     waiting = sorted(seconds, key=lambda name: (turns[name], seconds[name]))
-    notes = _note_results(turns, inventory, request.again)
+    notes = note_unmatched(request.cells, cells) + _note_results(turns, inventory, request.again)
     if request.hours:
         waiting = _keep_obtainable(waiting, plan, notes)
     of_papers = {name: seconds[name] for name in waiting if turns[name][0] < _OURS}
