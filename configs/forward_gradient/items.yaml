@@ -144,11 +144,16 @@ figure_2:
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_by_block
   panels: { over_epochs: [block_test_loss/0, probe_test_loss/0] }
   experiments:
-    - &probed_8 { model.name: resnet18_8, model.auxiliary_width: 1, target: global, guess: global, probes: cnn }
-    - { model.name: resnet18_8, model.auxiliary_width: 1, target: local, guess: local, auxiliary: cnn }
-    - { model.name: resnet18_8, model.auxiliary_width: 1, target: global, guess: local, auxiliary: cnn, space: [activity, weight] }
-    - { <<: *probed_8, guess: random, space: [activity, weight] }
-    - { model.name: resnet18_8, model.auxiliary_width: 1, target: local, guess: random, auxiliary: cnn, space: [activity, weight] }
+    - &probed_8
+      <<: &blocks_8 { data.name: cifar10, model.name: resnet18_8, model.width: 1 }
+      model.auxiliary_width: 1
+      target: global
+      guess: global
+      probes: cnn
+    - { <<: *blocks_8, model.auxiliary_width: 1, target: local, guess: local, auxiliary: cnn }
+    - { <<: *blocks_8, model.auxiliary_width: 1, target: global, guess: local, auxiliary: cnn, space: [activity, weight] }
+    - { <<: *probed_8, guess: random, distribution: gaussian, space: [activity, weight] }
+    - { <<: *blocks_8, model.auxiliary_width: 1, target: local, guess: random, distribution: gaussian, auxiliary: cnn, space: [activity, weight] }
 figure_3:
   kind: figure
   label: Figure 3
@@ -160,9 +165,9 @@ figure_3:
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_over_epochs
   panels: { over_epochs: [train_loss, test_loss] }
   experiments:
-    - { model.name: resnet18_8, target: global, guess: global }
-    - { model.name: resnet18_8, target: global, guess: [local, ntk], auxiliary: cnn, space: [activity, weight] }
-    - { model.name: resnet18_8, target: global, guess: random, space: [activity, weight] }
+    - { <<: *blocks_8, target: global, guess: global }
+    - { <<: *blocks_8, target: global, guess: [local, ntk], auxiliary: cnn, space: [activity, weight] }
+    - { <<: *blocks_8, target: global, guess: random, distribution: gaussian, space: [activity, weight] }
 figure_4:
   kind: figure
   label: Figure 4
@@ -176,7 +181,7 @@ figure_4:
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
   experiments:
-    - { model.name: resnet18_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
+    - { <<: *blocks_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
 figure_5:
   kind: figure
   label: Figure 5
@@ -190,7 +195,7 @@ figure_5:
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
   experiments:
-    - { model.name: resnet18_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: weight, measure.tensors: true }
+    - { <<: *blocks_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: weight, measure.tensors: true }
 figure_6:
   kind: figure
   label: Figure 6
@@ -202,9 +207,9 @@ figure_6:
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_over_epochs
   panels: { over_epochs: [train_loss, test_loss] }
   experiments:
-    - { model.name: resnet18_16, target: global, guess: global }
-    - { model.name: resnet18_16, target: global, guess: [local, ntk], auxiliary: cnn, space: [activity, weight] }
-    - { model.name: resnet18_16, target: global, guess: random, space: [activity, weight] }
+    - { <<: &blocks_16 { <<: *blocks_8, model.name: resnet18_16 }, target: global, guess: global }
+    - { <<: *blocks_16, target: global, guess: [local, ntk], auxiliary: cnn, space: [activity, weight] }
+    - { <<: *blocks_16, target: global, guess: random, distribution: gaussian, space: [activity, weight] }
 figure_7:
   kind: figure
   label: Figure 7
@@ -218,11 +223,11 @@ figure_7:
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_by_block
   panels: { over_epochs: [block_test_loss/0, probe_test_loss/0] }
   experiments:
-    - &probed_16 { model.name: resnet18_16, model.auxiliary_width: 1, target: global, guess: global, probes: cnn }
-    - { model.name: resnet18_16, model.auxiliary_width: 1, target: local, guess: local, auxiliary: cnn }
-    - { model.name: resnet18_16, model.auxiliary_width: 1, target: global, guess: local, auxiliary: cnn, space: [activity, weight] }
-    - { <<: *probed_16, guess: random, space: [activity, weight] }
-    - { model.name: resnet18_16, model.auxiliary_width: 1, target: local, guess: random, auxiliary: cnn, space: [activity, weight] }
+    - &probed_16 { <<: *blocks_16, model.auxiliary_width: 1, target: global, guess: global, probes: cnn }
+    - { <<: *blocks_16, model.auxiliary_width: 1, target: local, guess: local, auxiliary: cnn }
+    - { <<: *blocks_16, model.auxiliary_width: 1, target: global, guess: local, auxiliary: cnn, space: [activity, weight] }
+    - { <<: *probed_16, guess: random, distribution: gaussian, space: [activity, weight] }
+    - { <<: *blocks_16, model.auxiliary_width: 1, target: local, guess: random, distribution: gaussian, auxiliary: cnn, space: [activity, weight] }
 figure_8:
   kind: figure
   label: Figure 8
@@ -236,7 +241,7 @@ figure_8:
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }
   experiments:
-    - { model.name: resnet18_16, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
+    - { <<: *blocks_16, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
 figure_9:
   kind: figure
   label: Figure 9
@@ -250,7 +255,7 @@ figure_9:
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }
   experiments:
-    - { model.name: resnet18_16, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: weight, measure.tensors: true }
+    - { <<: *blocks_16, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: weight, measure.tensors: true }
 
 # Beyond the paper
 agreement:

@@ -19,8 +19,6 @@ from unlocked.planning.published import _parse_setting
 if TYPE_CHECKING:
     from unlocked.planning.plan import Item, Plan
 
-_IMPLIED = {"data.name": "cifar10"}  # of an experiment that names no data set
-
 
 @dataclass(frozen=True)
 class Selected:
@@ -107,9 +105,7 @@ def _filter_cells(
     candidates: Sequence[tuple[Item, TableCell]], names: Sequence[str], wanted: Mapping[str, list[Any]]
 ) -> list[tuple[Item, TableCell]]:
     """Return the candidates with the wanted settings, or raise `SettingError` with the nearest selection."""
-    described = [
-        {**_IMPLIED, **cell.settings, "published": _parse_setting(cell.value or "none")} for _, cell in candidates
-    ]
+    described = [{**cell.settings, "published": _parse_setting(cell.value or "none")} for _, cell in candidates]
     for key, values in wanted.items():
         choose("cells: setting", key, [*dict.fromkeys(name for one in described for name in one), "seed"])
         known = dict.fromkeys(_format_value(one.get(key)) for one in described)

@@ -12,13 +12,14 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils import paths
+from unlocked._utils.console import say
 from unlocked._utils.units import human_time, plural
 from unlocked.items.comparison import NOT_RUN, compare_cells, format_ours, format_published
 from unlocked.items.context import Context, data_titles
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, Row
 from unlocked.planning import captions
-from unlocked.planning._selection import Selected, _parse_words, select_cells
+from unlocked.planning._selection import Selected, _parse_words, note_unmatched, select_cells
 from unlocked.planning.plan import Item
 from unlocked.report import build
 from unlocked.report.sources import Sources
@@ -31,6 +32,8 @@ def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
     """Return a row of plain values for each selected cell. A curve's value is its final test accuracy."""
     plan = sources.plan
     cells = select_cells(plan, selection)
+    for note in note_unmatched(selection, cells):
+        say(note)
     inventory = Inventory(plan, sources.results, sources.figures)
     measure = functools.cache(lambda name: _measure_item(plan.items[name], sources))
     seeds = ",".join(map(str, _parse_words(selection)[1].get("seed", ())))
