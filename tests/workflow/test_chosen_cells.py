@@ -15,6 +15,7 @@ from scales import read_plan
 from unlocked import cli
 from unlocked.errors import SettingError
 from unlocked.items.agreement import measure_agreement
+from unlocked.items.cell import matches
 from unlocked.planning import migrations
 from unlocked.planning._selection import select_cells
 from unlocked.planning.config import SCALES
@@ -93,12 +94,17 @@ def test_spellings_of_a_selection(plan, words):
     assert values == ["93.95", "91.90", "94.61", "93.08"]
 
 
+def test_the_data_set_selects_curves_beside_cells(plan):
+    both = f"{TABLE} forward_gradient_figure_7"
+    assert runs_of(plan, f"{both} data.name=cifar10") == runs_of(plan, both)
+
+
 @pytest.mark.parametrize("figure", range(2, 10))
 def test_curves_have_the_settings_of_cells(plan, figure):
-    cells = [cell.settings.items() for table in (2, 4) for cell in plan.items[f"forward_gradient_table_{table}"].cells]
-    for curve in select_cells(plan, f"forward_gradient_figure_{figure} data.name=cifar10 model.width=1"):
+    cells = [cell.settings for table in (2, 4) for cell in plan.items[f"forward_gradient_table_{table}"].cells]
+    for curve in select_cells(plan, f"forward_gradient_figure_{figure}"):
         settings = {**curve.cell.settings, "model.name": "resnet18_16"}  # the table of 8 blocks has no random guesses
-        assert any(cell <= settings.items() for cell in cells), curve.words
+        assert any(matches(settings, cell) for cell in cells), curve.words
 
 
 def test_a_named_item_is_not_left_out_in_silence(plan, results, capsys):
