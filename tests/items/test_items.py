@@ -32,6 +32,8 @@ from unlocked.report.sources import Sources
 from unlocked.tracking import reports
 from unlocked.training import runner
 
+pytestmark = pytest.mark.timeout(3600)  # the first test waits until the runs of all items are trained
+
 ACID = {
     "workers": [4],
     "largest": 4,
