@@ -218,6 +218,35 @@ doubled_rate:
   needs:
     - grid: { method: baseline, graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
     - grid: { method: acid, graph: ring, workers: "${scale.acid.largest}", rate: 1.0 }
+narrow_ring:
+  kind: figure
+  title: the ring against all-reduce, with a narrow net and a quarter of the paper's learning rate
+  caption: >
+    Training loss of the workers (mean over their mini-batches) and test accuracy of their average.
+    All methods have the base learning rate 0.025, because the ring of 64 stayed at chance in short tries with the
+    paper's 0.1. Gossip has the released code's dynamics, gradient read, initialisation and fixed number of averagings;
+    all-reduce starts from a single initialisation.
+  build: unlocked.papers.acid.items.figures._draw_narrow_ring
+  panels: { over_epochs: [train_loss, test_accuracy] }
+  on_request: true
+  seeds: 1
+  needs:
+    - grid: &narrow
+        method: allreduce
+        workers: "${scale.acid.largest}"
+        model.name: resnet18
+        model.width: 0.125
+        optim.lr: 0.025
+    - grid: &narrow_gossip
+        <<: *narrow
+        method: baseline
+        graph: ring
+        rate: [1.0, 2.0]
+        pairing: availability
+        fixed_count: true
+        gradient_read: start
+        init: mean_of_independent
+    - grid: { <<: *narrow_gossip, method: acid, rate: 1.0, dynamics: released }
 graphs:
   kind: figure
   title: communication graphs and their constants

@@ -24,6 +24,21 @@ acid:
   # both milestones come after the warm-up
   large: { data: digits, model: conv, epochs: 8, milestones: [0.7, 0.85] }
   items:
+    narrow_ring:
+      on_request: false
+      note: A perceptron stands for the narrow ResNet-18.
+      needs:
+        - grid: &narrow_ring { method: allreduce, workers: 4, optim.lr: 0.025 }
+        - grid: &narrow_gossip
+            <<: *narrow_ring
+            method: baseline
+            graph: ring
+            rate: [1.0, 2.0]
+            pairing: availability
+            fixed_count: true
+            gradient_read: start
+            init: mean_of_independent
+        - grid: { <<: *narrow_gossip, method: acid, rate: 1.0, dynamics: released }
     conditions: { note: "Thinned: label-sorted data are left out." }
     stragglers: { note: "Thinned: two coefficients of variation and one slowdown." }
     learning_rate:

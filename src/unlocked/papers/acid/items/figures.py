@@ -58,6 +58,28 @@ def doubled_rate(numbers: pd.DataFrame, context: Context) -> Canvas:
     return figure
 
 
+_LOSS_AND_ACCURACY = ["train_loss", "test_accuracy"]
+
+
+def _measure_narrow_ring(context: Context) -> pd.DataFrame:
+    frames = context.frames.assign(rate=context.frames.column("rate").fillna(1.0))  # all-reduce has none
+    return frames.curves(_LOSS_AND_ACCURACY, ["method", "workers", "rate"])
+
+
+@drawn_from(_measure_narrow_ring)
+def _draw_narrow_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
+    figure, axes = style.new(1, 2, height=2.5)
+    panels = [(ax, metric, "epoch") for ax, metric in zip(axes, _LOSS_AND_ACCURACY, strict=True)]
+    draw_curves(numbers, panels, ["method", "rate"], at_rate)
+    axes[0].set(xlabel=EPOCHS, ylabel=LOSS, yscale="log")
+    axes[1].set(xlabel=EPOCHS, ylabel="test accuracy of the average (%)")
+    style.percent(axes[1])
+    where = f"{numbers['workers'].max()} workers"
+    style.panel(axes, [f"training loss, {where}", f"test accuracy, {where}"])
+    style.shared_legend(figure, 2)
+    return figure
+
+
 def asynchronous_trace(schedule: Schedule, horizon: float) -> pd.DataFrame:
     """Return what each worker does until `horizon`, as rows (worker, kind, start, end, peer).
 
