@@ -20,11 +20,12 @@ from PIL import Image
 from unlocked.errors import DataError
 from unlocked.gossip import topology
 from unlocked.items import output
+from unlocked.items.cell import matches
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus, over_training
 from unlocked.items.table import Table
-from unlocked.papers.acid.items.methods import GRAPH_ROWS
+from unlocked.papers.acid.items.methods import GRAPH_ROWS, named
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.report.build import build, context_of
@@ -289,6 +290,19 @@ def test_curves_of_the_papers_figures(built: dict[str, Files], of: Of, name: str
         assert end == pytest.approx(runs.column(metric).mean(), rel=1e-4)
 
 
+def test_the_narrow_ring_has_our_accuracies_and_the_published_ones(of):
+    context = of("acid_narrow_ring")
+    runs = context.frames.runs
+    figure = made(context)
+    legend = {text.get_text() for text in figure.canvas.legends[0].texts}
+    assert legend == {f"{named(run.method, run.rate)}: {100 * run.test_accuracy:.1f} %" for run in runs.itertuples()}
+    assert set(figure.numbers.loc[figure.numbers["rate"].isna(), "method"]) == {"allreduce"}
+    ring = {"workers": 64, "graph": ["ring", None]}
+    cells = [cell for cell in ITEMS["acid_table_4"].cells if matches(cell.settings, ring)]
+    quoted = ", ".join(f"{named(cell.settings['method'])} {cell.value} ± {cell.deviation}" for cell in cells)
+    assert f"CIFAR-10: {quoted}." in context.caption
+
+
 def test_runs_that_the_paper_does_not_have_are_shown(built: dict[str, Files], of: Of) -> None:
     """Tables 5 and 6 have no published cell for 4 workers. Such runs get their own, and graphs are kept apart."""
     cells = cells_of(Table.from_json(about(built["acid_table_5"])["table"]))
@@ -525,7 +539,10 @@ def test_diverged_runs_are_shown(of: Of, name: str, row: str, column: str, setti
 
 @pytest.mark.parametrize(
     "name",
-    ["figure_1", "figure_3", "figure_4", "figure_5", "doubled_rate", "complete_graph", "ring_curves", "larger_setting"],
+    [
+        *("figure_1", "figure_3", "figure_4", "figure_5"),
+        *("doubled_rate", "narrow_ring", "complete_graph", "ring_curves", "larger_setting"),
+    ],
 )
 def test_figures_survive_runs_without_a_curve(of: Of, name: str) -> None:
     """If all runs of a method diverged before the first evaluation, the figure is drawn without that curve."""

@@ -33,6 +33,7 @@ from unlocked.papers.acid.items.methods import (
     by_workers,
     constants,
     graphs_of,
+    named,
     shades,
 )
 
@@ -43,6 +44,7 @@ DISTANCE = r"$\frac{1}{n}\sum_i \|x_i-\bar x\|^2$"
 
 
 LOSS_AND_DISTANCE = ["train_loss", "consensus_distance"]
+_LOSS_AND_ACCURACY = ["train_loss", "test_accuracy"]
 
 
 @drawn_from(lambda context: context.frames.curves(LOSS_AND_DISTANCE, ["method", "rate"]))
@@ -58,19 +60,18 @@ def doubled_rate(numbers: pd.DataFrame, context: Context) -> Canvas:
     return figure
 
 
-_LOSS_AND_ACCURACY = ["train_loss", "test_accuracy"]
-
-
-def _measure_narrow_ring(context: Context) -> pd.DataFrame:
-    frames = context.frames.assign(rate=context.frames.column("rate").fillna(1.0))  # all-reduce has none
-    return frames.curves(_LOSS_AND_ACCURACY, ["method", "workers", "rate"])
-
-
-@drawn_from(_measure_narrow_ring)
+@drawn_from(lambda context: context.frames.curves(_LOSS_AND_ACCURACY, ["method", "workers", "rate"]))
 def _draw_narrow_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
+    accuracies = numbers[numbers["metric"] == "test_accuracy"].sort_values("step")
+    last = {named(row.method, row.rate): f": {100 * row.mean:.1f} %" for row in accuracies.itertuples()}
+
+    def choose_look(method: str, rate: float) -> dict[str, Any]:
+        look = at_rate(method, rate)
+        return look | {"label": look["label"] + last.get(look["label"], "")}
+
     figure, axes = style.new(1, 2, height=2.5)
     panels = [(ax, metric, "epoch") for ax, metric in zip(axes, _LOSS_AND_ACCURACY, strict=True)]
-    draw_curves(numbers, panels, ["method", "rate"], at_rate)
+    draw_curves(numbers, panels, ["method", "rate"], choose_look)
     axes[0].set(xlabel=EPOCHS, ylabel=LOSS, yscale="log")
     axes[1].set(xlabel=EPOCHS, ylabel="test accuracy of the average (%)")
     style.percent(axes[1])
@@ -212,9 +213,8 @@ def ring_curves(numbers: pd.DataFrame, context: Context) -> Canvas:
 def against_both_clocks(context: Context) -> pd.DataFrame:
     """Return the numbers of `larger_setting`: loss and accuracy against epochs and against virtual time."""
     frames = context.frames.select(rate=[1.0, None])
-    metrics = ["train_loss", "test_accuracy"]
     clocks = ("epoch", "virtual_time")
-    return pd.concat([frames.curves(metrics, ["method", "workers"], x).assign(against=x) for x in clocks])
+    return pd.concat([frames.curves(_LOSS_AND_ACCURACY, ["method", "workers"], x).assign(against=x) for x in clocks])
 
 
 @drawn_from(against_both_clocks)
@@ -222,7 +222,7 @@ def larger_setting(numbers: pd.DataFrame, context: Context) -> Canvas:
     figure, axes = style.new(2, 2, height=4.2)
     workers = context.settings.large.workers
     for column, x in zip(axes.T, ("epoch", "virtual_time"), strict=True):
-        panels = [(ax, metric, x) for ax, metric in zip(column, ("train_loss", "test_accuracy"), strict=True)]
+        panels = [(ax, metric, x) for ax, metric in zip(column, _LOSS_AND_ACCURACY, strict=True)]
         draw_curves(numbers[numbers["against"] == x], panels, ["method", "workers"], by_workers(workers))
     axes[0, 0].set(ylabel=LOSS, yscale="log")
     axes[0, 1].set(yscale="log", xscale="log")

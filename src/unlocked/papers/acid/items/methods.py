@@ -51,8 +51,9 @@ def named(method: str, rate: float | None = None) -> str:
 
 
 def at_rate(method: str, rate: float) -> dict[str, Any]:
-    """Return the label, colour and line style of a method at a communication rate."""
-    return {"label": named(method, rate), "color": COLORS[method], "linestyle": DASHES.get(rate, "-.")}
+    """Return the label, colour and line style of a method at a communication rate. All-reduce's is missing."""
+    dashes = "-" if pd.isna(rate) else DASHES.get(rate, "-.")
+    return {"label": named(method, rate), "color": COLORS[method], "linestyle": dashes}
 
 
 def by_workers(workers: Sequence[int]) -> Callable[[str, int], dict[str, Any]]:

@@ -38,11 +38,7 @@ def _select_doubled_rate(frames: Frames) -> Frames:
 
 def _draw_by_rate(ax: Axes, numbers: pd.DataFrame, metric: str) -> None:
     """Draw a curve for each method and communication rate."""
-
-    def choose_look(method: str, rate: float) -> dict[str, Any]:
-        return at_rate(method, 1.0 if pd.isna(rate) else rate)
-
-    draw_curves(numbers, [(ax, metric, "epoch")], ["method", "rate"], choose_look)
+    draw_curves(numbers, [(ax, metric, "epoch")], ["method", "rate"], at_rate)
     ax.set(xlabel=EPOCHS, ylabel=LOSS if metric == "train_loss" else f"consensus distance {DISTANCE}", yscale="log")
 
 
