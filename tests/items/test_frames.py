@@ -55,6 +55,12 @@ def test_select(settings: dict, chosen: str) -> None:
     assert set(own.history["run"]) == set(chosen)
 
 
+def test_curves_are_grouped_by_a_setting_that_no_run_has():
+    curves = SOME.curves(["consensus_distance"], ["graph"])
+    assert curves[["step", "mean", "runs", "diverged"]].to_numpy().tolist() == [[10, 3.0, 2, 1]]
+    assert curves["graph"].isna().all()
+
+
 def test_groups_leave_out_what_diverged() -> None:
     """Groups have a mean and a sample deviation (0 for a single run), in the order of their first runs.
 

@@ -303,6 +303,14 @@ def test_the_narrow_ring_has_our_accuracies_and_the_published_ones(of):
     assert f"CIFAR-10: {quoted}." in context.caption
 
 
+def test_the_narrow_ring_is_drawn_from_all_reduce_alone(of):
+    context = of("acid_narrow_ring")
+    alone = context.frames.select(method="allreduce")
+    figure = made(dataclasses.replace(context, frames=Frames(alone.runs.drop(columns="rate"), alone.history)))
+    (entry,) = figure.canvas.legends[0].texts
+    assert entry.get_text() == f"{named('allreduce')}: {100 * alone.column('test_accuracy').item():.1f} %"
+
+
 def test_runs_that_the_paper_does_not_have_are_shown(built: dict[str, Files], of: Of) -> None:
     """Tables 5 and 6 have no published cell for 4 workers. Such runs get their own, and graphs are kept apart."""
     cells = cells_of(Table.from_json(about(built["acid_table_5"])["table"]))

@@ -122,8 +122,9 @@ class Frames:
         The column `diverged` has the number of diverged runs in a group. A group in which all diverged has one row
         without values.
         """
-        lost = self.runs.groupby(list(by), dropna=False, sort=False)["diverged"].sum().reset_index()
-        drawn = pd.concat([self.completed.curve(metric, by, x) for metric in metrics])
+        frames = self.assign(**{name: self.column(name) for name in by})  # all-reduce, for example, has no rate
+        lost = frames.runs.groupby(list(by), dropna=False, sort=False)["diverged"].sum().reset_index()
+        drawn = pd.concat([frames.completed.curve(metric, by, x) for metric in metrics])
         return drawn[drawn["step"] > 0].merge(lost, how="right", on=list(by))
 
     def last(self, metric: str) -> pd.DataFrame:

@@ -67,9 +67,8 @@ def figure_1(numbers: pd.DataFrame, _: Context) -> Canvas:
 
 def _measure_complete_graph(context: Context) -> pd.DataFrame:
     """Return the numbers of figure 3: the curves of both panels, and the accuracy in the paper's caption."""
-    frames = context.frames.assign(rate=context.frames.column("rate"))  # all-reduce has none
-    by_size = frames.select(method="baseline", rate=1.0).curves(["train_loss"], CURVE)
-    by_rate = _select_largest(frames).curves(["train_loss"], CURVE)
+    by_size = context.frames.select(method="baseline", rate=1.0).curves(["train_loss"], CURVE)
+    by_rate = _select_largest(context.frames).curves(["train_loss"], CURVE)
     return pd.concat([by_size.assign(panel="a"), by_rate.assign(panel="b"), compare_cells(context)])
 
 
