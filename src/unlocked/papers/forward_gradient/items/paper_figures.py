@@ -77,8 +77,7 @@ def losses_by_block(numbers: pd.DataFrame, _: Context) -> Canvas:
 
 
 def _losses(context: Context) -> pd.DataFrame:
-    frames = by_method(context.frames)
-    return frames.assign(space=frames.column("space")).curves(list(LOSSES), METHOD)
+    return by_method(context.frames).curves(list(LOSSES), METHOD)
 
 
 @drawn_from(_losses)
