@@ -17,6 +17,7 @@ CARRIED = (
     "paper_figures/SHA256SUMS",
     "paper_figures/reduced/**/*",
     "paper_figures/photographs/**/*",
+    "paper_figures/partial/**/*",
     "profiles/**/*",
     "paper_figures/retrained/*",
     "workflow/**/*",

@@ -67,15 +67,28 @@ def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Pat
     assert "shipped with this version" in printed.err
 
 
-@pytest.mark.parametrize("scale", ["reduced", "photographs"])
+@pytest.mark.parametrize("scale", ["reduced", "photographs", "paper"])
 def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
-    own = Sources(read_plan(scale), tmp_path, FIGURES)
+    own = Sources(read_plan(scale), tmp_path, ONLY_SHIPPED)
     with_history = {name for name, one in own.mirrored.items() if len(one.history)}
     listed = read_runs(own.table_of_runs)["history"]
     assert with_history == {*listed.index}
     digests = {one.run_id: runs_table.digest(one.history) for one in own.finished}
     assert digests == listed.drop([*own.retrained]).to_dict()
+
+
+def test_a_users_table_of_the_papers_scale_is_apart_from_the_shipped_one(tmp_path):
+    """It takes over the shipped rows, and is read from then on."""
+    fresh = Sources(read_plan("paper"), tmp_path / "results", tmp_path / "figures")
+    shipped = fresh.table_of_runs
+    assert shipped == FIGURES / "partial" / "paper" / "runs.csv"
+    assert {*fresh.shipped_table["origin"]} == {"shipped with this version"}
+    runs_table.restore(fresh)
+    shutil.rmtree(folder_of(fresh.results, fresh.plan.runs[fresh.shipped_table.index[0]]))
+    written = runs_table.write(fresh, fresh.figures / "paper" / "runs.csv")
+    assert fresh.table_of_runs == written
+    assert read_runs(written)["history"].equals(read_runs(shipped)["history"])
 
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:

@@ -16,6 +16,7 @@ FOLDER = re.compile(rb"(?<![\w./>)~*-])/(?:home|root|Users|work|scratch|tmp|var|
 SHIPPED = [
     "paper_figures/photographs",
     "paper_figures/reduced",
+    "paper_figures/partial",
     "paper_figures/retrained",
     "benchmarks/results",
     "configs",

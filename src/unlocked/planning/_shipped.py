@@ -10,12 +10,15 @@ from unlocked._utils import csv_reader, paths
 from unlocked.planning.config import Scale
 
 TABLE = "runs.csv"
+# Scales of which only a few runs are shipped. Their usual folder is the user's: git would overwrite its ignored files.
+PARTIAL = paths.FIGURES / "partial"
 
 
 def find_table(figures: Path, scale: Scale) -> Path:
     """Return the scale's table of runs in a folder of figures or, if that has none, the shipped one."""
     own = figures / scale.name / TABLE
-    return paths.FIGURES / scale.name / TABLE if scale.head.shipped == scale.name and not own.is_file() else own
+    shipped = (paths.FIGURES if scale.head.shipped == scale.name else PARTIAL) / scale.name / TABLE
+    return shipped if shipped.is_file() and not own.is_file() else own
 
 
 def read_seconds(table: Path) -> Mapping[str, float]:

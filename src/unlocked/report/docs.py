@@ -18,6 +18,7 @@ from PIL import Image
 from unlocked._utils import paths
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture, write_text
+from unlocked.planning._shipped import PARTIAL, TABLE
 from unlocked.planning.plan import Plan
 from unlocked.report import gallery, overview
 from unlocked.report.docs_blocks import DATA, WRITERS, Scales
@@ -63,13 +64,14 @@ def fill_passages(text: str, scales: Scales) -> str:
 
 def list_checksums(scales: Scales) -> str:
     """Return the checksums by which reports recognise shipped runs and verdicts, in the format of `sha256sum`."""
-    lines = []
+    files = {}
     for scale, sources in scales.items():
-        for name in (f"{scale}/claims/verdicts.csv", f"{scale}/runs.csv"):
+        for name in (f"{scale}/claims/verdicts.csv", f"{scale}/{TABLE}"):
             if not (path := sources.found(name)).is_file():
                 raise DataError(f"{path} is not there: README and docs are made from scales that are built")
-            lines.append(f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {name}\n")
-    return "".join(lines)
+            files[name] = path
+    files |= {path.relative_to(PARTIAL.parent).as_posix(): path for path in sorted(PARTIAL.glob(f"*/{TABLE}"))}
+    return "".join(f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {name}\n" for name, path in files.items())
 
 
 def render_pages(sources: Sources) -> dict[Path, str]:

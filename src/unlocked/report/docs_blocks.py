@@ -6,7 +6,10 @@ runs or from built tables, and verdicts from the table of verdicts; nothing is j
 
 from __future__ import annotations
 
+import functools
+import os
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
 from typing import Any
 
 import pandas as pd
@@ -20,7 +23,9 @@ from unlocked.items.context import data_titles
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
+from unlocked.planning._shipped import PARTIAL
 from unlocked.planning.config import CONFIGS, read_yaml
+from unlocked.planning.plan import Plan
 from unlocked.report import costs, headline
 from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
 from unlocked.report.headline import Comparison
@@ -168,6 +173,22 @@ def write_headline(scales: Scales, paper: str) -> str:
 def write_accuracies(scales: Scales, paper: str) -> str:
     """Return the README's table of a paper, also with the accuracies of fewer seeds."""
     return _TABULATE[paper](scales[MANUAL_SCALE], 1)
+
+
+@functools.cache
+def _read_partial(scale: str) -> Sources:
+    return Sources(Plan(scale), Path(os.devnull), PARTIAL)
+
+
+def _write_narrow_ring(_: Scales) -> str:
+    """Return the shipped runs of the ring at the scale `paper`, beside the published accuracies."""
+    sources = _read_partial("paper")
+    rows = []
+    for label, one in headline._compare_narrow_ring(sources).items():
+        runs = sources.shipped_table.loc[[run.id for run in one.runs]]
+        more = [f"{runs['train_loss'].mean():.3f}", f"{runs['wall_seconds'].sum() / 3600:.1f}"]
+        rows.append([label, one.ours, one.published, *(more if one.runs else [NONE, NONE])])
+    return format_table(["64 workers", "test accuracy (%)", "*published*", "training loss", "core-hours"], rows)
 
 
 def write_rates(scales: Scales) -> str:
@@ -341,6 +362,7 @@ WRITERS: dict[str, Callable[..., str]] = {  # by the first word of the marker
     "coverage": _write_coverage,
     "headline": write_headline,
     "accuracies": write_accuracies,
+    "narrow_ring": _write_narrow_ring,
     "rates": write_rates,
     "item": write_item,
     "agreement": write_agreement,

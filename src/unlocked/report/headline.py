@@ -120,6 +120,19 @@ def compare_acid(sources: Sources, workers: int) -> dict[str, Comparison]:
     return {label: _compare_cell(sources, cell) for label, cell in _find_ring_cells(sources, workers).items()}
 
 
+def _compare_narrow_ring(sources: Sources) -> dict[str, Comparison]:
+    """Return the methods of `acid_narrow_ring` by label. The paper has no doubled rate on this data set."""
+    runs = [sources.plan.runs[name] for name in sources.plan.item("acid_narrow_ring").runs]
+    found = {}
+    for label, cell in _find_ring_cells(sources, max(WORKERS)).items():
+        own = [run for run in runs if run.get("method") == cell.settings["method"]]
+        doubled = [run for run in own if run.get("rate") == 2]
+        found[label] = compare_runs(sources, cell, (run for run in own if run not in doubled))
+        if doubled:
+            found[f"{label}, 2 com/∇"] = replace(compare_runs(sources, cell, doubled), their_note="1 com/∇")
+    return found
+
+
 def compare_short(sources: Sources, changes: Mapping[str, Any] | None = None) -> dict[str, Comparison]:
     """Return the methods on the small ring, by label, with the scale's short trainings and these changes to them."""
     return {
