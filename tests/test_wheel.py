@@ -52,9 +52,12 @@ print(gossip.__file__)
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build the wheel from a copy of the checkout, and return its path."""
     folder = tmp_path_factory.mktemp("wheel") / "checkout"
-    at_top = shutil.ignore_patterns(".*", "build", "data", "results", "tests")
-    below = shutil.ignore_patterns("__pycache__", "*.egg-info", "quick", "paper")
-    shutil.copytree(ROOT, folder, ignore=lambda place, names: (at_top if Path(place) == ROOT else below)(place, names))
+    left_out = {ROOT: (".*", "build", "data", "results", "tests"), ROOT / "paper_figures": ("quick", "paper")}
+
+    def ignore(place, names):
+        return shutil.ignore_patterns("__pycache__", "*.egg-info", *left_out.get(Path(place), ()))(place, names)
+
+    shutil.copytree(ROOT, folder, ignore=ignore)
     line = [sys.executable, "-m", "pip", "wheel", "--no-deps", "--no-build-isolation", "-w", folder.parent, folder]
     done = subprocess.run(line, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
@@ -127,7 +130,8 @@ def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
         runs = sum(entry.compress_size for entry in archive.infolist() if entry.filename.endswith(".zip"))
         assert 0 < runs < 10e6
         assert wheel.stat().st_size - runs < 8e6
-        shipped = ("Snakefile", "paper_figures/reduced/runs.csv", "paper_figures/reduced/acid/figure_1.json")
+        results = ("reduced/runs.csv", "reduced/acid/figure_1.json", "partial/paper/runs.zip")
+        shipped = ("Snakefile", *(f"paper_figures/{name}" for name in results))
         assert {"unlocked/py.typed", *(f"unlocked/shipped/{name}" for name in shipped)} <= {*archive.namelist()}
 
 
