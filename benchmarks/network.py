@@ -34,7 +34,7 @@ import torch
 from hosts import LOOKS, Data, Job
 
 from unlocked.gossip import simulate, topology
-from unlocked.items import style
+from unlocked.items import output, style
 from unlocked.store.provenance import describe_process
 from unlocked.vision.data import load
 
@@ -348,6 +348,8 @@ def draw(found: dict[str, dict[str, list[Row]]], path: Path) -> None:
     style.panel(axes.flat[: len(found)], [*found])
     style.legend_below(figure, *axes[0, 0].get_legend_handles_labels(), columns=len(METHODS))
     figure.savefig(path, dpi=200, bbox_inches="tight")
+    if path.suffix == ".png":
+        output.with_a_palette(path)
 
 
 # Speed and failures, on random data
