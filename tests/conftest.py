@@ -64,7 +64,7 @@ def in_a_fresh_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
     """Run tests in a folder with only the shipped results, because commands look in the current folder by default."""
     folder = tmp_path_factory.mktemp("cwd")
     (folder / "paper_figures").mkdir()
-    for name in ("reduced", "photographs", "retrained"):
+    for name in ("reduced", "photographs", "retrained", "partial"):
         (folder / "paper_figures" / name).symlink_to(config.ROOT / "paper_figures" / name)
     with contextlib.chdir(folder):
         yield

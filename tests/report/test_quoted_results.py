@@ -136,6 +136,7 @@ def test_the_readme_has_no_mean_of_fewer_than_three_seeds(sources):
 
 def test_a_changed_result_is_found(sources, tmp_path):
     """Each file that shows a changed accuracy is out of date, and no other."""
+    (tmp_path / "partial").symlink_to(FIGURES / "partial")
     shutil.copytree(FIGURES / "photographs", tmp_path / "photographs", copy_function=lambda a, b: Path(b).symlink_to(a))
     runs = pd.read_csv(sources.table_of_runs, index_col="run", dtype=str)
     runs.loc[headline.compare_acid(sources, 64)["A²CiD²"].runs[0].id, "test_accuracy"] = "0.5"

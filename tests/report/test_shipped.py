@@ -16,7 +16,7 @@ from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.report import html, runs_table
+from unlocked.report import gallery, html, runs_table
 from unlocked.report.sources import Sources, read_runs, show
 from unlocked.store.integrity import folder_of
 
@@ -89,6 +89,28 @@ def test_a_users_table_of_the_papers_scale_is_apart_from_the_shipped_one(tmp_pat
     written = runs_table.write(fresh, fresh.figures / "paper" / "runs.csv")
     assert fresh.table_of_runs == written
     assert read_runs(written)["history"].equals(read_runs(shipped)["history"])
+
+
+def test_an_item_in_partial_is_shown_until_the_user_builds_it(tmp_path):
+    made = fake_sources(tmp_path)
+    item = made.plan.item("acid_figure_1")
+    usual, partial = made.figures / "quick" / "acid", made.figures / "partial" / "quick" / "acid"
+    partial.parent.mkdir(parents=True)
+    usual.rename(partial)
+    assert show(item, made)["picture"]["path"] == partial / "figure_1.png"
+    assert gallery.link_item(item, made, "..") == "../partial/quick/acid/figure_1"
+    shutil.copytree(partial, usual)
+    assert show(item, made)["picture"]["path"] == usual / "figure_1.png"
+    assert gallery.link_item(item, made, "..") == "../quick/acid/figure_1"
+
+
+def test_a_gallery_links_to_our_figure_of_the_papers_scale_if_it_lacks_its_own(tmp_path):
+    made = fake_sources(tmp_path)
+    assert "(not run)|figure|`acid_narrow_ring`" in gallery.render_gallery(made, "..")
+    picture = made.figures / "partial" / "paper" / "acid" / "narrow_ring.png"
+    picture.parent.mkdir(parents=True)
+    picture.touch()
+    assert "(../partial/paper/acid/narrow_ring.png) (at `scale=paper`)" in gallery.render_gallery(made, "..")
 
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:

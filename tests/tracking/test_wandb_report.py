@@ -303,7 +303,8 @@ def test_the_first_screen(sources: Sources) -> None:
 
 def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
     """W&B reads from the offline run a picture or table per built item, the files as an artifact, and the verdicts."""
-    own = Sources(sources.plan, tmp_path, sources.figures)
+    own = Sources(sources.plan, tmp_path, shutil.copytree(sources.figures, tmp_path / "figures"))
+    shutil.move(own.figures / "quick" / "acid", own.figures / "partial" / "quick" / "acid")  # both folders count
     summary_run.send(own, {"entity": "", "project": "unlocked"}, "offline")
     (path,) = tmp_path.rglob("*.wandb")
     line = [LEET, "leet", "inspect", "--json", path]

@@ -14,6 +14,18 @@ TABLE = "runs.csv"
 PARTIAL = paths.FIGURES / "partial"
 
 
+def find_file(figures: Path, path: str | Path) -> Path:
+    """Return the path of a file in a folder of figures, or in its `partial` if it is only there.
+
+    An installed package finds its shipped file if none was built in the current folder.
+    """
+    usual, partial = (
+        paths.current_path(paths.FIGURES / own) if figures == paths.writable_path(paths.FIGURES) else figures / own
+        for own in (path, Path(PARTIAL.name, path))
+    )
+    return partial if partial.is_file() and not usual.exists() else usual
+
+
 def find_table(figures: Path, scale: Scale) -> Path:
     """Return the scale's table of runs in a folder of figures or, if that has none, the shipped one."""
     own = figures / scale.name / TABLE

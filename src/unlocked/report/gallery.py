@@ -16,6 +16,7 @@ from unlocked.items.comparison import NOT_RUN
 from unlocked.items.output import write_text
 from unlocked.items.table import OURS
 from unlocked.papers import PAPERS
+from unlocked.planning._shipped import PARTIAL
 from unlocked.planning.plan import Item
 from unlocked.report.markdown import format_item, format_table
 from unlocked.report.sources import Sources, show
@@ -44,7 +45,9 @@ def _label(item: Item) -> str:
 
 def link_item(item: Item, sources: Sources, figures: str = FROM_MANUAL) -> str:
     """Return the address of an item's files without suffix, given that of the folder of all figures."""
-    return f"{figures}/{item.stem(Path(), sources.plan.scale.name).as_posix()}"
+    usual, partial = (item.stem(Path(folder), sources.plan.scale.name).as_posix() for folder in ("", PARTIAL.name))
+    is_partial = sources.found(f"{usual}.json") == sources.found(f"{partial}.json")
+    return f"{figures}/{partial if is_partial else usual}"
 
 
 def render_gallery(sources: Sources, figures: str = FROM_MANUAL) -> str:
@@ -126,9 +129,14 @@ def _list_ours(paper: str, sources: Sources, figures: str) -> str:
     rows = []
     for item in (item for item in sources.items(paper) if not item.config.label):
         suffix = "md" if item.config.kind == "table" else "png"
-        link = f"[{item.title}]({link_item(item, sources, figures)}.{suffix})"
-        has_results = _has_results(item, sources)
-        rows.append((link if has_results else f"{item.title} ({NOT_RUN})", item.config.kind, f"`{item.name}`"))
+        shipped = item.stem(Path(PARTIAL.name), "paper").with_suffix(f".{suffix}")
+        if _has_results(item, sources):
+            title = f"[{item.title}]({link_item(item, sources, figures)}.{suffix})"
+        elif sources.found(shipped).is_file():
+            title = f"[{item.title}]({figures}/{shipped.as_posix()}) (at `scale=paper`)"
+        else:
+            title = f"{item.title} ({NOT_RUN})"
+        rows.append((title, item.config.kind, f"`{item.name}`"))
     return format_table(["title", "kind", "target"], rows)
 
 

@@ -154,13 +154,8 @@ class Sources:
         object.__setattr__(self, "plan", self.plan.including(there))
 
     def found(self, path: str | Path) -> Path:
-        """Return the path of a file in the folder of figures.
-
-        An installed package finds its shipped file if none was built in the current folder.
-        """
-        return (
-            paths.current_path(FIGURES / path) if self.figures == paths.writable_path(FIGURES) else self.figures / path
-        )
+        """Return the path of a file in the folder of figures or, if none was built there, of the shipped one."""
+        return _shipped.find_file(self.figures, path)
 
     @cached_property
     def records(self) -> list[record.Record]:  # finished runs, in the order of the plan

@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from unlocked.analysis import claims
 from unlocked.errors import DataError
+from unlocked.planning._shipped import PARTIAL
 from unlocked.report.sources import METRICS, Sources, show
 from unlocked.tracking import sync
 from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag
@@ -49,9 +50,9 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     for data in data_sets(sources):
         take(data)
     results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.about)
-    figures = sources.found(scale)
-    for path in sorted(path for path in figures.rglob("*") if path.suffix in KEPT):
-        results.add_file(str(path), name=str(path.relative_to(figures)))
+    folders = (sources.found(scale), sources.found(f"{PARTIAL.name}/{scale}"))
+    for path in sorted({path.relative_to(own) for own in folders for path in own.rglob("*") if path.suffix in KEPT}):
+        results.add_file(str(sources.found(scale / path)), name=str(path))
     run.log_artifact(results)
     judged = claims.read(sources.verdicts).itertuples()
     run.summary.update({f"verdict/{row.id}": row.claim_verdict for row in judged})

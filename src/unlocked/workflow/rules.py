@@ -28,6 +28,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config, published
 from unlocked.planning._selection import select_cells
+from unlocked.planning._shipped import find_file
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, estimate_job
 from unlocked.settings import Settings, build, dotted, setting
@@ -297,20 +298,27 @@ def files_of(setup: Setup, item: Item) -> dict[str, str]:
 def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
     """Return the files of all items, or of one group's (a paper, `papers` or the claims), without those on request.
 
-    With `reuse=shipped`, `cells` or `hours`, only items that can be drawn are included.
+    With `reuse=shipped`, `cells` or `hours`, only items that can be drawn are included. If `reuse=shipped` leaves none,
+    shipped items on request take their place.
     """
     plan = setup.plan
     items = [plan.items[name] for name in _list_group(plan, group) if not setup.choice or name in setup.choice.items]
     if plan.only_shipped:  # if there is nothing to draw, the job of every item reports it
         recorded = list_recorded(plan, setup.results)
         begun = {item.name for item in items if item.experiments and not recorded.isdisjoint(item.runs)}
-        items = [item for item in items if item.name in begun or was_shipped(item, plan.scale.name)] or items
+        shipped = [item for item in plan.items.values() if was_shipped(item, plan.scale.name)]
+        drawable = begun.union(item.name for item in shipped)
+        items = (
+            [item for item in items if item.name in drawable]
+            or [item for item in shipped if item.config.on_request and group in (None, item.paper) and not setup.choice]
+            or items
+        )
     return [file for item in items for file in files_of(setup, item).values()]
 
 
 def was_shipped(item: Item, scale: str) -> bool:
     """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
-    return paths.current_path(item.stem(paths.FIGURES, scale).with_suffix(".json")).is_file()
+    return find_file(paths.writable_path(paths.FIGURES), item.stem(Path(), scale).with_suffix(".json")).is_file()
 
 
 def as_parameter(value: Any) -> Callable[[Any], Any]:
