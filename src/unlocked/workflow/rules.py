@@ -168,15 +168,23 @@ def _choose(plan: Plan, own: WorkflowSettings, workflow: Any) -> tuple[Plan, Cho
         raise SettingError("reuse", "shipped", "trains nothing: leave it out, `cells` and `hours` keep shipped runs")
     request = Request(own.cells, own.hours, own.again)
     if workflow is not None:  # Snakemake knows its targets and its executor only after it has read the Snakefile
-        words = sys.argv[1:]
+        words = _parse_targets(sys.argv)
         if "pilot" in words:
             raise SettingError("target", "pilot", "trains the whole sweep: leave out `cells` and `hours`")
         named = [name for word in words for name in ([word] if word in plan.items else _list_group(plan, word))]
-        at_once = _count_at_once(plan, workflow, is_local=not targets.runs_on_cluster(words))
+        at_once = _count_at_once(plan, workflow, is_local=not targets.runs_on_cluster(sys.argv[1:]))
         request = replace(request, at_once=at_once, targets=() if "all" in words else dict.fromkeys(named))
     inventory = Inventory(plan, results, Path(own.figures))
     choice = choose_runs(plan, inventory, request)
     return plan.including({*inventory.recorded, *choice.runs}), choice
+
+
+def _parse_targets(arguments: Sequence[str]) -> list[str]:
+    """Return the targets of Snakemake's command line, e.g. not the `all` of `--cores all`; none for other programs."""
+    from snakemake.cli import get_argument_parser
+
+    program, *words = arguments
+    return list(get_argument_parser().parse_known_args(words)[0].targets or ()) if "snakemake" in program else []
 
 
 def _list_group(plan: Plan, group: str | None) -> list[str]:
