@@ -220,18 +220,19 @@ doubled_rate:
     - grid: { method: acid, graph: ring, workers: "${scale.acid.largest}", rate: 1.0 }
 narrow_ring:
   kind: figure
-  title: the ring against all-reduce, with a narrow net and a quarter of the paper's learning rate
+  title: the large ring with a narrow net and a quarter of the paper's learning rate
   caption: >
     Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
     in the legend. Published in Table 4, for the full ResNet-18 and 64 workers on CIFAR-10: all-reduce 92.8 ± 0.2,
     async. baseline 91.90 ± 0.10, A²CiD² 93.08 ± 0.20.
-    All our methods have the base learning rate 0.025, because the ring of 64 stayed at chance in short tries with the
-    paper's 0.1. Gossip has the released code's dynamics, gradient read, initialisation and fixed number of averagings;
-    all-reduce starts from a single initialisation.
+    The experiments are these three and the baseline with twice the communication. Gossip has the released code's
+    dynamics, gradient read, initialisation and fixed number of averagings; all-reduce starts from a single
+    initialisation. With the paper's base learning rate of 0.1, the ring of 64 stayed at chance in short tries.
   build: unlocked.papers.acid.items.figures._draw_narrow_ring
   panels: { over_epochs: [train_loss, test_accuracy] }
   on_request: true
   seeds: 1
+  experiments: [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
   needs:
     - grid: &narrow
         method: allreduce

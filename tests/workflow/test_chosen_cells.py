@@ -26,7 +26,7 @@ from unlocked.store import archive, integrity, provenance, record
 from unlocked.store._inventory import Inventory
 from unlocked.tracking import reports
 from unlocked.workflow._choice import TURNS, Request, choose_runs
-from unlocked.workflow.rules import Setup
+from unlocked.workflow.rules import Setup, _parse_targets
 
 TABLE = "forward_gradient_table_12"  # one of its 18 cells is shipped
 MISSING = f"{TABLE} model.name=resnet18_8 target=global guess=local space=weight"
@@ -81,7 +81,7 @@ def test_quick_leaves_nothing_out():
 
 
 def test_the_words_of_a_cell_select_it_alone(plan):
-    figures = " ".join(name for name, item in plan.items.items() if item.curves)
+    figures = " ".join(name for name, item in plan.items.items() if item.curves and item.config.label)
     for one in (*select_cells(plan, ""), *select_cells(plan, figures)):
         assert {found.cell.possible for found in select_cells(plan, one.words)} == {one.cell.possible}, one.words
 
@@ -238,7 +238,7 @@ def test_seeds_on_different_copies_are_not_averaged(plan, results, pretend):
 
 
 def test_figures_are_drawn_from_any_one_curve(plan, results):
-    for item in (item for item in plan.items.values() if item.curves):
+    for item in (item for item in plan.items.values() if item.curves and item.config.label):
         whole = build.context_of(item, plan, results).frames
         for curve in (curve for curve in item.curves if curve.runs):
             context = build.context(item.showing(curve.runs), plan, whole.where(whole.runs.index.isin(curve.runs)))
@@ -246,6 +246,18 @@ def test_figures_are_drawn_from_any_one_curve(plan, results):
             assert any(ax.lines for ax in axes), (item.name, curve.settings)
             assert not any("nan" in ax.get_title(side) for ax in axes for side in ("left", "center"))
             assert f"{len(item.curves) - 1} of the paper's experiments" in context.caption
+
+
+def test_the_narrow_ring_is_drawn_from_the_shipped_runs_and_hours_train_the_others(results):
+    plan = read_plan("paper")
+    files = {path.suffix: path for path in redraw.build(plan.item("acid_narrow_ring"), plan, results, results)}
+    shipped = FIGURES / "partial" / "paper" / "acid" / "narrow_ring.csv"
+    assert files[".csv"].read_bytes() == shipped.read_bytes()
+    caption = json.loads(files[".json"].read_text())["caption"]
+    assert caption == json.loads(shipped.with_suffix(".json").read_text())["caption"]
+    assert "Not run at this scale: 2 " in caption
+    chosen = map(plan.possible_runs.get, choose(plan, results, hours=1e3, targets=["acid_narrow_ring"]).runs)
+    assert {(run.get("method"), run.get("rate")) for run in chosen} == {("allreduce", None), ("baseline", 2)}
 
 
 def test_tables_are_drawn_without_any_run(results):
@@ -319,9 +331,24 @@ def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, result
     )
 
 
+@pytest.mark.parametrize(
+    ("line", "targets"),
+    [
+        ("snakemake acid_table_4 --cores all --config hours=1", ["acid_table_4"]),
+        ("snakemake --keep-going acid -q all -c all", ["acid"]),
+        ("snakemake -c2 all papers", ["all", "papers"]),
+        ("snakemake --cores all", []),
+        ("my_program.py acid --cores", []),
+    ],
+)
+def test_values_of_options_are_no_targets(line, targets):
+    assert _parse_targets(line.split()) == targets
+
+
 @pytest.mark.slow
 def test_a_dry_run_shows_the_choice_within_its_targets(tmp_path):
-    done = finish(snakemake("acid_table_4", "-n", settings=("hours=0.002",)), tmp_path)
+    """`reproduce.py` adds `--cores all`. Here, a later option makes that two on any machine."""
+    done = finish(snakemake("acid_table_4", "-n", "--cores", "all", settings=("hours=0.002",)), tmp_path)
     chosen = re.findall(r"(?m)^(headline|first seed) .* (\S+)$", done.stdout)
     assert [turn for turn, _ in chosen[:4]] == ["headline"] * 3 + ["first seed"]
     assert {name for _, name in chosen} == {*re.findall(r"wildcards: paper=acid, run=(\S+)", done.stdout)}

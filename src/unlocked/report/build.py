@@ -37,7 +37,7 @@ def context_of(item: Item, plan: Plan, results: Path) -> Context:
 def _gather_context(item: Item, sources: Sources) -> Context:
     """Return the context for an item's function, from all that is known of its runs.
 
-    The papers' tables and figures and the claims say what was not run; our other items need all their runs.
+    Items with `experiments` or cells, and the claims, say what was not run; the others need all their runs.
     """
     plan = sources.plan
     item = item._without_additions()
