@@ -10,6 +10,7 @@ import pickle
 import tarfile
 import tracemalloc
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import numpy as np
@@ -17,6 +18,7 @@ import pytest
 import torch
 from PIL import Image
 
+from unlocked.errors import DataError
 from unlocked.vision import data
 from unlocked.vision.data import fashion_mnist, imagenette
 
@@ -175,6 +177,24 @@ def test_imagenette_packed_and_unpacked(tmp_path: Path, monkeypatch: pytest.Monk
     assert packed.train.batch([0, 9], seed=0)[0].shape == (2, 3, 224, 224)
     archive.write_bytes(archive.read_bytes()[:900])
     refused(data.load, "imagenette", tmp_path, download=False, verify=False, parts=(archive, "damaged"))
+
+
+@pytest.mark.parametrize("mode", ["w:gz", "w"])
+def test_an_archive_of_imagenette_is_read_whole_or_refused(mode, tmp_path):
+    """Some browsers unzip a download and keep its name."""
+    archive = tmp_path / "imagenette2.tgz"
+    files = {f"train/n{number}/a.JPEG": bytes([number]) * 600 for number in range(20)}
+    with tarfile.open(archive, mode) as packed:
+        for name, content in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(content)
+            packed.addfile(member, io.BytesIO(content))
+    assert dict(imagenette._read_images(archive)) == files
+    whole = archive.read_bytes()
+    for length in range(len(whole)) if mode == "w:gz" else [700]:
+        archive.write_bytes(whole[:length])
+        with suppress(DataError):
+            assert dict(imagenette._read_images(archive)) == files, length
 
 
 def test_python_2_pickles_are_read(tmp_path: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gzip
+import io
 import re
 import tarfile
 from collections.abc import Iterator
@@ -87,9 +89,16 @@ def _unpack(archive: Path, folder: Path) -> None:
         path.write_bytes(content)
 
 
+def _open_unzipped(archive: Path) -> io.BufferedIOBase:
+    """Open a file that may be gzipped. Unlike `tarfile`'s streams, `gzip` notices if it is cut off."""
+    with archive.open("rb") as file:
+        is_zipped = file.read(2) == b"\x1f\x8b"
+    return gzip.open(archive) if is_zipped else archive.open("rb")
+
+
 def _read_images(archive: Path) -> Iterator[tuple[str, bytes]]:
     """Yield the name, `<part>/<class>/<file>`, and the bytes of each image in an archive."""
-    with reading(archive), tarfile.open(archive, "r|*") as members:
+    with reading(archive), _open_unzipped(archive) as stream, tarfile.open(fileobj=stream, mode="r|*") as members:
         for member in members:
             name = re.search(r"(?:^|/)((train|val)/\w+/\w+\.\w+)$", member.name)
             if name and member.isfile() and (file := members.extractfile(member)):
