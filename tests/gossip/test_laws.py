@@ -232,7 +232,7 @@ def test_a_copy_of_the_model_knows_nothing_of_gossip():
 
 ENDING = """
 import atexit, os, sys, threading
-atexit.register(lambda: print(threading.active_count()))  # the last to be called
+atexit.register(lambda: os.write(1, b"%d " % threading.active_count()))  # called last; one write, so none interleave
 import torch
 from unlocked.gossip import AsyncGossip
 child = os.fork()
