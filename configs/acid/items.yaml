@@ -226,8 +226,8 @@ narrow_ring:
     in the legend. Published in Table 4, for the full ResNet-18 and 64 workers on CIFAR-10: all-reduce 92.8 ± 0.2,
     async. baseline 91.90 ± 0.10, A²CiD² 93.08 ± 0.20.
     The experiments are these three and the baseline with twice the communication. Gossip has the released code's
-    dynamics, gradient read, initialisation and fixed number of averagings; all-reduce starts from a single
-    initialisation. With the paper's base learning rate of 0.1, the ring of 64 stayed at chance in short tries.
+    dynamics, initialisation and fixed number of averagings. Unlike there, a gradient does not see the averagings since
+    its worker's last step. All-reduce starts from a single initialisation.
   build: unlocked.papers.acid.items.figures._draw_narrow_ring
   panels: { over_epochs: [train_loss, test_accuracy] }
   on_request: true
@@ -373,7 +373,12 @@ conditions:
   panels: { over_epochs: [consensus_distance], final: [worker_test_accuracy_mean] }
   needs:
     - grid: &conditions
-        { method: baseline, rate: [1.0, 2.0], graph: ring, workers: "${scale.acid.largest}", data.partition: "${scale.acid.partitions}" }
+        method: baseline
+        rate: [1.0, 2.0]
+        graph: ring
+        workers: "${scale.acid.largest}"
+        data.partition: "${scale.acid.partitions}"
+        init: common # keeps `as_released` from the baseline, as `dynamics` does from A²CiD²
     - grid: { <<: *conditions, method: acid, rate: 1.0, dynamics: [exact, released] }
     - grid: { <<: *conditions, optim.momentum: 0.0, optim.lr: "${scale.acid.plain_lr}" }
     - grid: { <<: *conditions, method: acid, rate: 1.0, dynamics: [exact, released], optim.momentum: 0.0, optim.lr: "${scale.acid.plain_lr}" }

@@ -14,9 +14,11 @@ from torch.nn.utils import vector_to_parameters
 from trainings import advance_all, history
 
 from unlocked.errors import SettingError
-from unlocked.gossip import momentum, simulator, topology
+from unlocked.gossip import momentum, schedule, simulator, topology
 from unlocked.gossip.reference import replay
 from unlocked.gossip.schedule import GRADIENT
+from unlocked.gossip.virtual import CustomLoss
+from unlocked.optim import Sgd
 from unlocked.papers.acid import common, gossip
 
 SMALL_RESNET = {"model.name": "resnet18", "model.width": 0.0625}
@@ -61,11 +63,42 @@ def test_engine_is_replay(tiny_run: Any, train_of: Any, sgd_momentum: float, met
     torch.testing.assert_close(by_levels.x, engine.x, rtol=1e-11, atol=1e-12)
 
 
+@pytest.mark.parametrize("length", [3, simulator.TOGETHER + 1])
+@pytest.mark.parametrize("dynamics", ["exact", "released"])
+def test_gradients_are_read_where_the_reference_reads_them(length, dynamics):
+    events = schedule.poisson(topology.build("ring", 4), 1.0, 40, 0)
+    rows = zip(events.kind, events.time, events.i, events.j, strict=True)
+    listed = [
+        ("gradient", t, i, torch.cos) if kind == GRADIENT else ("communication", t, i, j) for kind, t, i, j in rows
+    ]
+    start = torch.from_numpy(np.random.default_rng(0).normal(size=(4, length)))
+    constants = momentum.Constants(0.4, 0.5, 1.3)
+    ends = []
+    for read in ("event", "start", "stored"):
+        options = {"read_at_start": read != "event", "read_averagings": read == "stored"}
+        sgd = Sgd(0.0, torch.zeros_like(start[0]), [0.3] * 40)
+        engine = simulator.Engine(start.clone(), constants, sgd, dynamics=dynamics, batched=True, **options)
+        for level in schedule.levels(events, range(len(events))):
+            engine.execute(events, *level, CustomLoss(lambda x, _: x.sin().sum(1)))
+        torch.testing.assert_close(engine.x, replay(listed, start, constants, 0.3, dynamics, read)[0])
+        ends.append(engine.x)
+    assert all((one - other).abs().max() > 1e-4 for one, other in itertools.combinations(ends, 2))
+
+
+@pytest.mark.parametrize("method", ["baseline", "acid"])
+def test_stored_parameters_differ_from_those_of_the_event_only_by_mixing(tiny_run, train_of, method):
+    event, start, stored = (
+        advance_all(train_of(tiny_run(method=method, gradient_read=read))).x for read in ("event", "start", "stored")
+    )
+    assert torch.equal(stored, event) == (method == "baseline")
+    assert not torch.equal(stored, start)
+
+
 CASES = [
     (16, graph, method, read)
     for graph in ("ring", "exponential", "complete")
     for method in (EXACT, BASELINE, RELEASED)
-    for read in ("event", "start")
+    for read in ("event", "start", "stored")
 ]
 RUNTIMES = {"device": "cpu", "precision": "bfloat16", "threads": 2}
 CASES += [(64, "complete", RELEASED, "start"), (64, "ring", EXACT, "event")]

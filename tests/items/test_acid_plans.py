@@ -188,3 +188,17 @@ def test_added_values_go_to_the_table_with_their_labels(tmp_path, monkeypatch):
     (tmp_path / "acid.csv").write_text("\n".join(lines), encoding="utf-8")
     monkeypatch.setattr(published, "FOLDER", tmp_path)
     assert [value["item"] for value in published.read_user_values("acid")] == list(tables.values())
+
+
+@pytest.mark.parametrize("scale", ["paper", "gpu"])
+def test_the_papers_cells_gossip_as_released_unless_that_is_turned_off(scale):
+    def list_behaviours(plan, item):
+        runs = (plan.runs[name] for name in plan.items[item].runs)
+        return {
+            (run.gradient_read, run.fixed_count, run.in_turn, run.init) for run in runs if run.method != "allreduce"
+        }
+
+    plain = {("event", False, False, "common")}
+    assert list_behaviours(read_plan(scale), "acid_table_4") == {("stored", True, True, "mean_of_independent")}
+    assert list_behaviours(read_plan(scale), "acid_conditions") == plain
+    assert list_behaviours(Plan(scale, ["acid.as_released=false"], only=["acid_table_4"]), "acid_table_4") == plain

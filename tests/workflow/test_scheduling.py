@@ -179,4 +179,4 @@ def test_the_warning_of_a_scale_is_said_once_while_planning(results, capsys):
     own = Call(plan, results, "", workflow(plan))
     for name in plan.runs:
         own.needs_of_run(name)
-    assert capsys.readouterr().err.count("may not train") == 1
+    assert capsys.readouterr().err.count("Watch one such run") == 1

@@ -16,21 +16,29 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from unlocked.errors import choose
 from unlocked.gossip.momentum import Constants
 
 
 def replay(
-    events: Iterable[Sequence[Any]], x0: Any, constants: Constants, lr: float, dynamics: str = "exact"
+    events: Iterable[Sequence[Any]],
+    x0: Any,
+    constants: Constants,
+    lr: float,
+    dynamics: str = "exact",
+    gradient_read: str = "event",
 ) -> tuple[Tensor, Tensor]:
     """Apply given events one by one.
 
     Args:
         events: In order of time. `("gradient", t, i, g)` is a step of plain SGD of worker i at time t with the gradient
-            g (d,). `("communication", t, i, j)` is an averaging of the workers i and j.
+            g (d,), or a function from parameters to it. `("communication", t, i, j)` is an averaging of i and j.
         x0: Initial parameters (n, d), from which x_tilde starts as well.
         constants: Strength of the mixing and of the averaging.
         lr: Learning rate.
         dynamics: `exact` or `released`, see `momentum.communicate_`.
+        gradient_read: What such a function gets: x mixed up to the `event`, x as `stored` at the worker's last event,
+            or x at the `start` of the computation, which is the worker's last step.
 
     Returns:
         `(x, x_tilde)`, float64 (n, d), each worker as of its last event.
@@ -40,7 +48,9 @@ def replay(
     """
     x = torch.as_tensor(np.asarray(x0), dtype=torch.float64).clone()
     x_tilde = x.clone()
+    after_step = x.clone()
     last = [0.0] * len(x)
+    choose("gradient_read", gradient_read, ("event", "start", "stored"))
 
     def mix(i: int, t: float) -> None:
         """Apply the exact solution of d(x, x~) = eta (x~ - x, x - x~) dt since the worker's last event."""
@@ -58,9 +68,12 @@ def replay(
 
     for kind, t, i, other in events:
         if kind == "gradient":
+            stored = x[i].clone()
             mix(i, t)
-            step = lr * torch.as_tensor(other, dtype=torch.float64)
+            read = {"event": x[i], "stored": stored, "start": after_step[i]}[gradient_read]
+            step = lr * torch.as_tensor(other(read.clone()) if callable(other) else other, dtype=torch.float64)
             move(i, step, step)
+            after_step[i] = x[i]
         elif kind == "communication":
             before = x[[i, other]]
             mix(i, t)

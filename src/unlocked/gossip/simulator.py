@@ -41,10 +41,20 @@ class Engine:
         batched: Whether the gradients of several workers are computed in one operation.
         read_at_start: Whether a gradient is taken at the parameters from when its computation began. They are then kept
             in `read`; otherwise `read` is `x`.
+        read_averagings: Whether averagings update `read`, too. A gradient then sees x as it is stored: after the
+            averagings since the worker's last step, and before the mixing of this step.
     """
 
     def __init__(
-        self, start: Tensor, constants: Constants, sgd: Sgd, *, dynamics: str, batched: bool, read_at_start: bool
+        self,
+        start: Tensor,
+        constants: Constants,
+        sgd: Sgd,
+        *,
+        dynamics: str,
+        batched: bool,
+        read_at_start: bool,
+        read_averagings: bool = False,
     ) -> None:
         self.constants = constants
         self.sgd = sgd
@@ -53,6 +63,7 @@ class Engine:
         self.x = start
         self.x_tilde = start.clone() if constants.momentum else start.new_empty(len(start), 0)
         self.read = start.clone() if read_at_start else start
+        self._read_averagings = read_at_start and read_averagings
         self.m = torch.zeros_like(start)
         self.rows = list(zip(self.x, self.x_tilde, self.m, strict=True))
         # Long vectors are updated one worker at a time, so that they stay in the processor's cache.
@@ -69,6 +80,8 @@ class Engine:
         """Execute one level of `events`, given the indices of its gradients and of its communications."""
         if len(talking):
             self.communicate(events.i[talking], events.j[talking], events.time[talking])
+            for worker in (*events.i[talking], *events.j[talking]) if self._read_averagings else ():
+                self.read[worker] = self.x[worker]
         if len(computing):
             self.compute(events.i[computing], events.time[computing], source)
 

@@ -398,6 +398,7 @@ class Recipe(Settings):
 
     when: dict[str, Any] = setting(None, "the runs, by their settings; a list has alternatives", empty=dict)
     use: dict[str, Any] = setting(None, "the settings that they get", empty=dict)
+    switch: str = setting("", "a setting of the scale that turns it on, for grids that name none of these settings")
 
 
 @dataclass(frozen=True)

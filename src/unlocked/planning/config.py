@@ -328,7 +328,9 @@ class RunFactory:
         self._of_kind: dict[type[Run], dict[str, Any]] = {}
         self._of_scale = flatten(scale.papers[paper.key].training)
         self._recipes = read_recipes(paper.key) if scale.papers[paper.key].recipes else ()
-        self._adjustments = [Recipe(flatten(one.when), flatten(one.use)) for one in scale.papers[paper.key].adjustments]
+        self._adjustments = [
+            Recipe(flatten(one.when), flatten(one.use), one.switch) for one in scale.papers[paper.key].adjustments
+        ]
         for key in (key for one in self._adjustments for key in one.when | one.use):
             choose("adjustments", key, known)
         self._seed_matters = any("seed" in one.when for one in (*self._recipes, *self._adjustments))
@@ -357,15 +359,19 @@ class RunFactory:
             point, _ = migrations.without_idle(kind, point, ())
         if kind not in self._of_kind:
             self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in dotted(kind)}
-        settings = self._of_kind[kind] | self._recipe(kind, self._of_kind[kind] | point) | point
+        settings = self._of_kind[kind] | self._recipe(kind, self._of_kind[kind] | point, point) | point
         run, _ = build_run_dropping_unused(kind, settings, () if self.scale.of_0_1_0 else point)
         return run if "optim.lr" in point else lr_sweep.with_chosen_rate(run, self.scale.cells[self.paper.key])
 
-    def _recipe(self, kind: type[Run], settings: Mapping[str, Any]) -> dict[str, Any]:
+    def _recipe(self, kind: type[Run], settings: Mapping[str, Any], named: Iterable[str] = ()) -> dict[str, Any]:
         """Return what the paper's recipes, where the scale is silent, and the scale's adjustments set for a run."""
 
+        def is_on(recipe: Recipe) -> bool:
+            own = self.scale.papers[self.paper.key]
+            return not recipe.switch or (own.get(recipe.switch) and recipe.use.keys().isdisjoint(named))
+
         def collect(recipes: Iterable[Recipe]) -> dict[str, Any]:
-            fitting = (recipe for recipe in recipes if matches(settings, recipe.when))
+            fitting = (recipe for recipe in recipes if matches(settings, recipe.when) and is_on(recipe))
             return {key: value for recipe in fitting for key, value in recipe.use.items() if key in dotted(kind)}
 
         of_paper = {key: value for key, value in collect(self._recipes).items() if key not in self._of_scale}

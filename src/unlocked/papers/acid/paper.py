@@ -186,6 +186,9 @@ class AcidScale(PaperScale):
     released_width: float = setting(1.0, "width of the ResNet-18 in `acid_released_code`", above=0, most=64)
     released_epochs: float = setting(300.0, "number of epochs in `acid_released_code`", above=0, most=1e6)
     large: Large = setting(Large(), "the larger training setup, which in the paper is ImageNet")
+    as_released: bool = setting(
+        False, "with `recipes`: whether ResNets gossip as in the authors' code, see `recipes.yaml`"
+    )
 
 
 PAPER = Paper(

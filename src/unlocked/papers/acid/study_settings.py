@@ -109,8 +109,9 @@ class QuadraticBaseline(AveragingBaseline):
     evaluation: QuadraticPoints = setting(QuadraticPoints(), "what is measured")
     gradient_read: str = setting(
         "event",
-        "which parameters a gradient uses: those when it is applied (event, as in theory) or when it is begun (start)",
-        names=("event", "start"),
+        "which parameters a gradient uses: those when it is applied (event, as in theory), those after the worker's "
+        "last step (start), or after its last step or averaging (stored, as in the released code)",
+        names=("event", "start", "stored"),
     )
 
     @property

@@ -109,7 +109,8 @@ class GossipTraining(Simulated):
             sgd,
             dynamics=gossip.dynamics_of(run),
             batched=is_batched(run, model, len(start)),
-            read_at_start=run.gradient_read == "start",
+            read_at_start=run.gradient_read != "event",
+            read_averagings=run.gradient_read == "stored",
         )
         self.streams = common.streams_of(run, data)
         self.networks = Networks(
@@ -158,21 +159,22 @@ class StudyTraining(Simulated):
             start = np.zeros(shape)
             rates = [run.optim.lr] * int(events.gradients_per_worker().max())
             momentum = run.optim.momentum
-            at_start = run.gradient_read == "start"
+            read = run.gradient_read
         else:
             source = Quadratic(*shape, seed=run.seed)
             events = events.only(events.kind == COMMUNICATION)
             start = seeding.generator(run.seed, "start").standard_normal(shape)
             rates = []
             momentum = 0.0
-            at_start = False
+            read = "event"
         engine = Engine(
             torch.from_numpy(start),
             gossip.constants_of(run),
             Sgd(momentum, torch.zeros(shape[1], dtype=torch.float64), rates),
             dynamics=gossip.dynamics_of(run),
             batched=True,
-            read_at_start=at_start,
+            read_at_start=read != "event",
+            read_averagings=read == "stored",
         )
         super().__init__(events, spans(len(events), run.evaluation.points), engine, source)
 
