@@ -192,7 +192,7 @@ def test_a_scale_reads_what_its_pilot_chose(
     longer = Plan("mine").pilot["acid"]["small/acid"]
     assert len(longer) == 6
     assert {*grid["small/acid"]} < {*longer}
-    made = Plan("mine")._bases["acid"]
+    made = Plan("mine").factories["acid"]
     here: list[Any] = [made.run({"model.name": "mlp"}), made.run({"model.name": "conv"}), made.run({"optim.lr": 0.2})]
     assert [run.optim.lr for run in here] == [said["lr"], usual, 0.2]
 

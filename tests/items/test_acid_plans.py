@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from scales import read_plan
 from unlocked.errors import DataError
 from unlocked.papers.acid.cluster import CLUSTER
 from unlocked.planning import config, migrations, published

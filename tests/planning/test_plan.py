@@ -327,11 +327,11 @@ def test_snakemake_needs_nothing_heavy() -> None:
 
 
 def test_an_item_on_request_is_drawn_if_no_other_was_shipped(monkeypatch):
-    setup = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=true", "reuse": "shipped"})
     shipped = []
     monkeypatch.setattr(rules, "was_shipped", lambda item, _: item.name in shipped)
     for name in ("acid_engines", "acid_figure_1"):
         shipped.append(name)
+        setup = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=true", "reuse": "shipped"})
         assert rules.files_of_items(setup) == [*rules.files_of(setup, setup.plan.items[name]).values()]
 
 

@@ -23,7 +23,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import build, redraw, runs_table
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive, integrity, provenance, record
-from unlocked.store._inventory import Inventory
+from unlocked.store._catalogue import Catalogue
 from unlocked.tracking import reports
 from unlocked.workflow._choice import TURNS, Request, choose_runs
 from unlocked.workflow.rules import Setup, _parse_targets
@@ -59,7 +59,7 @@ def runs_of(plan, selection):
 
 
 def choose(plan, results, **request):
-    return choose_runs(plan, Inventory(plan, results, results), Request(**request))
+    return choose_runs(plan, Catalogue(plan, results, results), Request(**request))
 
 
 def draw(plan, results, name=TABLE):
@@ -177,8 +177,8 @@ def test_costs_follow_this_machine(plan, results, pretend):
         first, second, *_ = runs_of(plan, cells).values()
         pretend(first, seconds=factor * first.estimate().seconds)
         expected[second.id] = factor * second.estimate().seconds
-    inventory = Inventory(plan, results, results)
-    assert {name: inventory.estimate_seconds(name) for name in expected} == pytest.approx(expected, abs=1)
+    catalogue = Catalogue(plan, results, results)
+    assert {name: catalogue.estimate_seconds(name) for name in expected} == pytest.approx(expected, abs=1)
 
 
 def test_hours_skip_data_that_must_be_fetched_by_hand(plan, results):
@@ -342,7 +342,7 @@ def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, result
     ],
 )
 def test_values_of_options_are_no_targets(line, targets):
-    assert _parse_targets(line.split()) == targets
+    assert _parse_targets(*line.split()) == targets
 
 
 @pytest.mark.slow

@@ -574,6 +574,7 @@ NAMES: dict[str, dict[str, str]] = {
         "as_it_is": "as_parameter",
         "code_of": "code_parameter",
         "settings_of": "settings_digest",
+        "was_shipped": "store._catalogue.was_shipped",
     },
     "workflow.scheduling": {
         "came_later": "is_newer_than_items",

@@ -8,41 +8,27 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from unlocked import registry
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning import config
-from unlocked.planning._selection import _parse_words, select_cells
+from unlocked.planning._item import Addition, Planned
+from unlocked.planning._selection import parse_words, select_cells
 from unlocked.settings import dotted, flatten, inside
-
-if TYPE_CHECKING:
-    from unlocked.planning.plan import Plan
 
 _EXAMPLE = "'acid_table_4 method=acid graph=ring with strength=0.25'"
 
 
-@dataclass(frozen=True)
-class Addition:
-    """A method that is not the paper's, in one table or figure."""
-
-    changes: str  # as settings, e.g. `guess=mine`
-    label: str
-    colour: str  # empty if it has none
-    places: tuple[int, ...]  # of the cells and curves that it is compared with, in the item's `experiments`
-    runs: Mapping[str, str]  # its runs, by those of these cells and curves
-
-
-def plan_additions(plan: Plan, text: str, known: list[str]) -> Iterator[tuple[str, Addition]]:
+def plan_additions(plan: Planned, text: str, known: list[str]) -> Iterator[tuple[str, Addition]]:
     """Add the runs of all comparisons to the plan's possible ones. Yield each addition after the name of its item.
 
     `known` are the names of all items, of which the plan may hold only some.
     """
     for comparison in filter(str.strip, text.split(";")):
         selection, *methods = re.split(r"\s+with\s+", comparison.strip())
-        names, _ = _parse_words(selection)
+        names, _ = parse_words(selection)
         if not methods or len(names) != 1 or names[0] not in known:
             raise SettingError("compare", comparison, f"must be a table or figure, cells, and changes: {_EXAMPLE}")
         for method in methods if names[0] in plan.items else ():
@@ -50,7 +36,7 @@ def plan_additions(plan: Plan, text: str, known: list[str]) -> Iterator[tuple[st
                 yield names[0], _plan_addition(plan, selection, method)
 
 
-def _plan_addition(plan: Plan, selection: str, method: str) -> Addition:
+def _plan_addition(plan: Planned, selection: str, method: str) -> Addition:
     words = re.split(r"\s+(?![^\[]*\])", re.sub(r"\s*=\s*", "=", method))
     changes = flatten(config.from_dotlist(words))
     for key, value in changes.items():
@@ -72,9 +58,9 @@ def _plan_addition(plan: Plan, selection: str, method: str) -> Addition:
     return Addition(" ".join(words), ", ".join(" ".join(label.split()) for label, _ in looks), colour, places, runs)
 
 
-def _change_run(plan: Plan, run: Run, changes: Mapping[str, Any]) -> Run:
+def _change_run(plan: Planned, run: Run, changes: Mapping[str, Any]) -> Run:
     """Return a run with some changes. Settings that only its new kind has are the scale's."""
-    factory = plan._bases[run.paper]
+    factory = plan.factories[run.paper]
     kept = flatten(run.settings())
     if "space" in changes:  # the run has derived this from its own space
         kept.pop("averaged", None)

@@ -9,15 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
+from unlocked.planning._item import Item, Planned
 from unlocked.planning.published import _parse_setting
-
-if TYPE_CHECKING:
-    from unlocked.planning.plan import Item, Plan
 
 
 @dataclass(frozen=True)
@@ -38,13 +36,13 @@ class Selected:
         return _format_words([self.item.name], {key: [value] for key, value in own.items()})
 
 
-def select_cells(plan: Plan, text: str, any_seed: bool = False) -> list[Selected]:
+def select_cells(plan: Planned, text: str, any_seed: bool = False) -> list[Selected]:
     """Return the cells that a text selects, and the curves of the figures that it names.
 
     Unless it gives seeds, a cell has the runs that the scale gives it, or one if the scale leaves it out; with
     `any_seed`, it has one for each of the scale's seeds. Raises `SettingError` if nothing is selected.
     """
-    names, wanted = _parse_words(text)
+    names, wanted = parse_words(text)
     seeds = wanted.pop("seed", None)
     found = _filter_cells(_list_candidates(plan, names), names, wanted)
     if seeds is None:
@@ -60,10 +58,10 @@ def select_cells(plan: Plan, text: str, any_seed: bool = False) -> list[Selected
 def note_unmatched(text: str, cells: Iterable[Selected]) -> list[str]:
     """Return a line for each table, figure or paper that a text names but that has none of the cells."""
     matched = {name for one in cells for name in (one.item.name, one.item.paper)}
-    return [f"nothing of {name} is selected: ask for it alone" for name in _parse_words(text)[0] if name not in matched]
+    return [f"nothing of {name} is selected: ask for it alone" for name in parse_words(text)[0] if name not in matched]
 
 
-def _parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
+def parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
     """Return the names in a selection, and the alternatives for each of its settings."""
     names: list[str] = []
     wanted: dict[str, list[Any]] = {}
@@ -85,7 +83,7 @@ def _format_words(names: Iterable[str], wanted: Mapping[str, Sequence[Any]]) -> 
     return " ".join([*names, *(f"{key}={','.join(map(_format_value, values))}" for key, values in wanted.items())])
 
 
-def _list_candidates(plan: Plan, names: Sequence[str]) -> list[tuple[Item, TableCell]]:
+def _list_candidates(plan: Planned, names: Sequence[str]) -> list[tuple[Item, TableCell]]:
     """Return the cells and curves of the named items, and the tables' accuracies of the named papers or of all."""
     items = {name: item for name, item in plan.items.items() if item.config.label and item.experiments}
     for name in names:

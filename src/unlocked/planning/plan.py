@@ -12,10 +12,9 @@ import copy
 import functools
 import itertools
 import re
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
-from pathlib import Path
 from typing import Any
 
 from unlocked._plugins import load_plugins
@@ -26,9 +25,10 @@ from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped, captions, config, lr_sweep, published
-from unlocked.planning._additions import Addition, plan_additions
+from unlocked.planning._additions import plan_additions
+from unlocked.planning._item import Item as Item
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
-from unlocked.planning.schema import SUFFIXES, ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
+from unlocked.planning.schema import ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
 from unlocked.settings import build, dotted, flatten, inside
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
@@ -48,68 +48,6 @@ class Claim:
     more_seeds: Sequence[int] = ()  # count only once all their runs are recorded
     cells: Sequence[TableCell] = ()  # all that its paper prints
     scale_seeds: Sequence[int] = ()  # the claim's own runs can have more or fewer
-
-
-@dataclass(frozen=True)
-class Item:
-    """A table or figure and the runs from which it is made."""
-
-    paper: str  # or CLAIMS, for items about the claims of all papers
-    id: str
-    config: ItemConfig
-    runs: tuple[str, ...]
-    cells: tuple[TableCell, ...] = ()  # the published cells that it shows, each with our runs
-    left_out: int = 0  # how many of its `experiments` the scale does not run
-    curves: tuple[TableCell, ...] = ()  # these experiments, as cells without a published value
-    additions: tuple[Addition, ...] = ()  # by the setting `compare`; their runs are among `runs`
-
-    def _without_additions(self) -> Item:
-        """Return the item as it is without the setting `compare`."""
-        added = {name for addition in self.additions for name in addition.runs.values()}
-        added -= {name for cell in self.experiments for name in cell.runs}
-        return replace(self, additions=(), runs=tuple(name for name in self.runs if name not in added))
-
-    @property
-    def experiments(self) -> tuple[TableCell, ...]:
-        """The paper's experiments that it shows: curves, then cells."""
-        return (*self.curves, *self.cells)
-
-    @property
-    def possible_runs(self) -> tuple[str, ...]:
-        """The ids of all runs that it can show, in the paper's order."""
-        return tuple(dict.fromkeys(itertools.chain(*(cell.possible for cell in self.experiments), self.runs)))
-
-    def showing(self, runs: Container[str]) -> Item:
-        """Return the item with exactly those of its possible runs that are among `runs`."""
-
-        def keep(names: Iterable[str]) -> tuple[str, ...]:
-            return tuple(name for name in names if name in runs)
-
-        cells = tuple(replace(cell, runs=keep(cell.possible)) for cell in self.cells)
-        curves = tuple(replace(curve, runs=keep(curve.possible)) for curve in self.curves)
-        left_out = sum(not curve.runs for curve in curves)
-        return replace(self, runs=keep(self.possible_runs), cells=cells, curves=curves, left_out=left_out)
-
-    @property
-    def name(self) -> str:
-        """The name, unique over all papers, e.g. `acid_figure_5`."""
-        return f"{self.paper}_{self.id}"
-
-    @property
-    def title(self) -> str:
-        """What the item shows, preceded by the paper's number if there is one: `Figure 5: ...`."""
-        label = self.config.label
-        title = self.config.title
-        return f"{label}: {title}" if label else title[:1].upper() + title[1:]
-
-    @property
-    def suffixes(self) -> tuple[str, ...]:
-        """The suffixes of the item's files."""
-        return SUFFIXES[self.config.kind]
-
-    def stem(self, figures: Path, scale: str) -> Path:
-        """Return the path of the item's files without suffix."""
-        return figures / scale / self.paper / self.id
 
 
 @dataclass(frozen=True)
@@ -155,7 +93,7 @@ class Plan:
         self.items: dict[str, Item] = {}
         self.claims: dict[str, Claim] = {}  # empty unless an item about claims is included
         self._ids: dict[tuple[Any, ...], str] = {}  # run ids by paper and grid point
-        self._bases = {key: self._base(key) for key in PAPERS}
+        self.factories = {key: self._base(key) for key in PAPERS}
         if shipped := self.scale.head.shipped:
             choose("shipped", shipped, sorted(path.parent.name for path in paths.FIGURES.glob(f"*/{_shipped.TABLE}")))
         entries = {group: read_yaml(CONFIGS / group / "items.yaml") for group in (*PAPERS, CLAIMS)}
@@ -345,7 +283,7 @@ class Plan:
             return len(wanted.keys() & dotted(type(run))), [run.get(key) == value for key, value in wanted.items()]
 
         point = needed[max(needed, key=compare)] | wanted
-        known = dotted(PAPERS[paper].kind_of(self._bases[paper].shared | point))
+        known = dotted(PAPERS[paper].kind_of(self.factories[paper].shared | point))
         return {key: value for key, value in point.items() if key in known}
 
     def _list_default_runs(self, item: Item) -> Iterator[str]:
@@ -425,7 +363,7 @@ class Plan:
         """Add the run of a grid point if it is new, and return its id."""
         key = (paper, *sorted((name, str(value)) for name, value in point.items()))
         if key not in self._ids:
-            run = self._bases[paper].run(point).with_local_data()
+            run = self.factories[paper].run(point).with_local_data()
             self._ids[key] = run.id
             self.possible_runs.setdefault(run.id, run)
         return self._ids[key]
@@ -480,7 +418,7 @@ class Plan:
 
     def caption(self, item: Item) -> str:
         """Return the caption of an item. It begins with the data and the networks of its runs."""
-        runs = [self.possible_runs[name] for name in item._without_additions().runs]
+        runs = [self.possible_runs[name] for name in item.without_additions().runs]
         own = item.config
         if own.paper_setting:
             first = captions.compare_settings(item.paper, own.paper_setting.strip(), runs, self.scale)

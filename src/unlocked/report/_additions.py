@@ -25,7 +25,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Figure
 from unlocked.items.table import _ADDED, NONE, OURS, Table
-from unlocked.planning._additions import Addition
+from unlocked.planning._item import Addition
 from unlocked.planning._selection import Selected
 from unlocked.planning.plan import Item
 from unlocked.report.sources import Sources

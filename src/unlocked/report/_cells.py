@@ -19,11 +19,10 @@ from unlocked.items.context import Context, data_titles
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, Row
 from unlocked.planning import captions
-from unlocked.planning._selection import Selected, _parse_words, note_unmatched, select_cells
+from unlocked.planning._selection import Selected, note_unmatched, parse_words, select_cells
 from unlocked.planning.plan import Item
 from unlocked.report import build
 from unlocked.report.sources import Sources
-from unlocked.store._inventory import Inventory
 
 _MEASURED = ("ours", "ours_deviation", "runs", "diverged")
 
@@ -34,15 +33,15 @@ def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
     cells = select_cells(plan, selection)
     for note in note_unmatched(selection, cells):
         say(note)
-    inventory = Inventory(plan, sources.results, sources.figures)
+    catalogue = sources.catalogue
     measure = functools.cache(lambda name: _measure_item(plan.items[name], sources))
-    seeds = ",".join(map(str, _parse_words(selection)[1].get("seed", ())))
+    seeds = ",".join(map(str, parse_words(selection)[1].get("seed", ())))
     rows = []
     for one in cells:
         frames, values = measure(one.item.name)
         value = values[one.item.experiments.index(one.cell)]
-        missing = [name for name in one.runs if not inventory.has_result(name)]
-        is_shipped = not missing and not inventory.recorded.issuperset(one.runs)
+        missing = [name for name in one.runs if not catalogue.has_result(name)]
+        is_shipped = not missing and not catalogue.recorded.issuperset(one.runs)
         rows.append(
             _describe_cell(one)
             | {name: None if pd.isna(value[name]) else value[name] for name in _MEASURED}
@@ -50,7 +49,7 @@ def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
                 "our_data": data_titles(frames.runs.filter(one.cell.possible, axis="index")),
                 "missing": missing,
                 "shipped": is_shipped,
-                "seconds": {name: round(inventory.estimate_seconds(name), 1) for name in one.runs},
+                "seconds": {name: round(catalogue.estimate_seconds(name), 1) for name in one.runs},
                 "command": format_command(sources, one.words + f" seed={seeds}" * bool(seeds), is_shipped),
             }
         )

@@ -18,11 +18,12 @@ from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
-from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.plan import Item, Plan
 from unlocked.report._additions import add_methods
 from unlocked.report.sources import Sources
 from unlocked.report.sources import load_existing_records as load_existing_records
 from unlocked.settings import flatten
+from unlocked.store._catalogue import can_draw
 
 
 class _MissingRuns(DataError):
@@ -35,19 +36,15 @@ def context_of(item: Item, plan: Plan, results: Path) -> Context:
 
 
 def _gather_context(item: Item, sources: Sources) -> Context:
-    """Return the context for an item's function, from all that is known of its runs.
-
-    Items with `experiments` or cells, and the claims, say what was not run; the others need all their runs.
-    """
+    """Return the context for an item's function, from all that is known of its runs."""
     plan = sources.plan
-    item = item._without_additions()
+    item = item.without_additions()
     wanted = [name for name in item.possible_runs if name in plan.runs]
     needs_histories = not item.cells or bool(item.curves) or any(cell.metric != "accuracy" for cell in item.cells)
     frames, others = sources._gather(wanted, needs_histories)
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
     is_misplaced = bool(item.cells and wanted) and not sources.results.exists() and "compare" not in plan.runtime
-    is_empty = frames.runs.empty and (bool(item.curves) or is_misplaced)
-    if is_empty or (missing and not (item.experiments or item.paper == CLAIMS)):
+    if (is_misplaced and frames.runs.empty) or not can_draw(item, {*frames.runs.index, *others.index}):
         lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
         raise _MissingRuns(f"{lacks}: {sources.command(item.name)}" + f" cells={item.name}" * (not wanted))
     if missing and not item.experiments and (lost := sources.shipped_table.index.intersection(missing).tolist()):

@@ -22,11 +22,11 @@ from unlocked.items import output
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
-from unlocked.planning._shipped import TABLE
+from unlocked.planning._shipped import TABLE, find_file
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report import build as builds
 from unlocked.report.sources import FIGURES, Sources
-from unlocked.store._inventory import list_recorded
+from unlocked.store._catalogue import was_shipped
 from unlocked.store.record import Record, to_frames
 
 
@@ -34,16 +34,16 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item from shipped results; returns the paths of its files. Raises `DataError` if it was not shipped."""
     has_table = (figures / plan.scale.name / TABLE).is_file()
     sources = Sources(plan, results, figures if has_table else FIGURES)
-    stem = item.stem(Path(), plan.scale.name)
+    path = find_file(FIGURES, item.stem(Path(), plan.scale.name).with_suffix(".csv"))
     try:
         return builds._write_item(item, sources, figures)
     except builds._MissingRuns as missing:
         if item.additions:
             raise
-        if not (path := FIGURES / stem.with_suffix(".csv")).is_file():
+        if not was_shipped(item, plan.scale.name, FIGURES):
             shipped = DataError(f"{path}: {item.name} was not shipped; without reuse=shipped its runs are trained")
             raise shipped if plan.only_shipped else missing from None
-        if not list_recorded(plan, results).isdisjoint(item.possible_runs):
+        if not sources.catalogue.recorded.isdisjoint(item.possible_runs):
             say(f"{item.name} keeps its shipped numbers, because {missing}")
         return _draw_numbers(item, Sources(plan, results, FIGURES), path, figures)
 

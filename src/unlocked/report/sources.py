@@ -30,7 +30,7 @@ from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
 from unlocked.store import archive, integrity, migrations, record
-from unlocked.store._inventory import list_recorded
+from unlocked.store._catalogue import Catalogue
 from unlocked.vision.data import DATASETS
 
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
@@ -150,8 +150,11 @@ class Sources:
     figures: Path
 
     def __post_init__(self) -> None:
-        there = list_recorded(self.plan, self.results).union(_shipped.read_seconds(self.table_of_runs))
-        object.__setattr__(self, "plan", self.plan.including(there))
+        object.__setattr__(self, "plan", self.plan.including(self.catalogue.recorded.union(self.catalogue.packed)))
+
+    @cached_property
+    def catalogue(self) -> Catalogue:
+        return Catalogue(self.plan, self.results, self.figures)
 
     def found(self, path: str | Path) -> Path:
         """Return the path of a file in the folder of figures or, if none was built there, of the shipped one."""

@@ -1,4 +1,4 @@
-"""Chooses what a call with `cells`, `hours` or `compare` trains and draws."""
+"""Chooses what a call of the workflow trains and draws, from the catalogue of runs."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ import functools
 import heapq
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from unlocked._utils.units import human_time, join_words, plural
 from unlocked.errors import SettingError
 from unlocked.items.cell import matches
 from unlocked.planning._selection import Selected, note_unmatched, select_cells
 from unlocked.planning.plan import Item, Plan
-from unlocked.store._inventory import Inventory
+from unlocked.store import _catalogue
+from unlocked.store._catalogue import Catalogue, can_draw
 from unlocked.vision import data
 
 TURNS = ("headline", "first seed", "more seeds", "beyond the papers")  # in the order in which runs are trained
@@ -33,27 +34,38 @@ class Request:
 
 @dataclass(frozen=True)
 class Choice:
-    """The runs and items of such a call."""
+    """The runs and items of a call."""
 
+    catalogue: Catalogue
     runs: Mapping[str, str]  # by id, in the order of training: a line about the run, empty if its record is valid
     items: Collection[str]
-    notes: Sequence[str]  # lines that sum up the choice
-    cells: str  # the selection
-    seconds: Mapping[str, float]  # expected of the runs without a result
+    notes: Sequence[str] = ()  # lines that sum up the choice
+    cells: str = ""  # the selection
+    seconds: Mapping[str, float] = field(default_factory=dict)  # expected of the runs without a result
+    is_whole: bool = False  # whether items are drawn from records of all their runs, and from nothing else
 
 
-def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
+def choose_all(plan: Plan, catalogue: Catalogue) -> Choice:
+    """Return the choice of a call without limits; with `reuse=shipped`, no runs and the items that need none."""
+    if not plan.only_shipped:
+        return Choice(catalogue, dict.fromkeys(plan.runs, ""), plan.items, is_whole=True)
+    begun = [name for name, item in plan.items.items() if item.experiments and catalogue.recorded & {*item.runs}]
+    shipped = [name for name, item in plan.items.items() if _catalogue.was_shipped(item, plan.scale.name)]
+    return Choice(catalogue, {}, {*begun, *shipped})
+
+
+def choose_runs(plan: Plan, catalogue: Catalogue, request: Request) -> Choice:
     """Return what to train and to draw. Raises `SettingError` if no cell matches, or no run fits the hours."""
     scope = [plan.items[name] for name in request.targets or plan.default_items]
-    compared = _select_compared(plan, scope, inventory, request)
+    compared = _select_compared(plan, scope, catalogue, request)
     cells = [*compared, *(_select(plan, scope, request) if request.cells or not compared else ())]
     is_narrow = bool(request.cells or compared)
     ours = [] if is_narrow else [item for item in scope if not item.config.cells_of]
     turns = _assign_turns(cells, ours)
-    is_done = inventory.is_valid if request.again else inventory.has_result
-    seconds = {name: inventory.estimate_seconds(name) for name in turns if not is_done(name)}
+    is_done = catalogue.is_valid if request.again else catalogue.has_result
+    seconds = {name: catalogue.estimate_seconds(name) for name in turns if not is_done(name)}
     waiting = sorted(seconds, key=lambda name: (turns[name], seconds[name]))
-    notes = note_unmatched(request.cells, cells) + _note_results(turns, inventory, request.again)
+    notes = note_unmatched(request.cells, cells) + _note_results(turns, catalogue, request.again)
     if request.hours:
         waiting = _keep_obtainable(waiting, plan, notes)
     of_papers = {name: seconds[name] for name in waiting if turns[name][0] < _OURS}
@@ -64,24 +76,25 @@ def choose_runs(plan: Plan, inventory: Inventory, request: Request) -> Choice:
     later = f"; {len(waiting) - len(chosen)} more are left for the next call" * (len(waiting) > len(chosen))
     runs = {name: f"{TURNS[turns[name][0]]:<18}{human_time(seconds[name]):>8}  {name}" for name in chosen}
     if not request.hours:  # so that `--forcerun` reaches them
-        runs |= {name: "" for name in turns if name in inventory.recorded and name not in runs}
+        runs |= {name: "" for name in turns if name in catalogue.recorded and name not in runs}
     asked = {one.item.name for one in cells} if is_narrow else {item.name for item in scope if item.config.label}
     touched = [item for item in scope if item.name in asked or not runs.keys().isdisjoint(item.possible_runs)]
-    items = [item.name for item in touched if _can_draw(item, inventory, runs, is_narrow)]
+    touched = [item for item in touched if item.experiments or not is_narrow]
+    items = [item.name for item in touched if can_draw(item, catalogue.list_drawable(item).union(runs))]
     paired = {name for selected in compared for addition in selected.item.additions for name in addition.runs}
-    if lacking := sum(name not in runs and not inventory.has_result(name) for name in paired):
+    if lacking := sum(name not in runs and not catalogue.has_result(name) for name in paired):
         notes.append(f"missing or outdated: {plural(lacking, 'run')} of the compared cells; again=true trains them")
     notes.append(f"chosen: {plural(len(chosen), 'run')}{takes}{later}")
-    return Choice(runs, items, notes, request.cells, seconds)
+    return Choice(catalogue, runs, items, notes, request.cells, seconds)
 
 
-def _select_compared(plan: Plan, scope: Sequence[Item], inventory: Inventory, request: Request) -> list[Selected]:
+def _select_compared(plan: Plan, scope: Sequence[Item], catalogue: Catalogue, request: Request) -> list[Selected]:
     """Return the cells of the setting `compare` with the added runs, and with their own if they are wanted `again`."""
     cells = []
     for item in (item for item in plan.items.values() if item.additions):
         if item not in scope:
             raise SettingError("compare", item.name, "is in none of the targets: leave them out")
-        is_blank = item.curves and not any(map(inventory.has_result, item._without_additions().possible_runs))
+        is_blank = item.curves and not any(map(catalogue.has_result, item.without_additions().possible_runs))
         if is_blank and not (request.again or request.cells):
             raise SettingError("compare", item.name, "has no curves at this scale yet: again=true trains them, too")
         for addition in item.additions:
@@ -118,12 +131,12 @@ def _assign_turns(cells: Iterable[Selected], items: Iterable[Item]) -> dict[str,
     return turns
 
 
-def _note_results(wanted: Collection[str], inventory: Inventory, again: bool) -> list[str]:
+def _note_results(wanted: Collection[str], catalogue: Catalogue, again: bool) -> list[str]:
     """Return lines on results that are shown although this call and today's code did not make them."""
     notes = []
-    if not again and (packed := sum(name in inventory.packed and name not in inventory.recorded for name in wanted)):
+    if not again and (packed := sum(name in catalogue.packed and name not in catalogue.recorded for name in wanted)):
         notes.append(f"shipped or packed earlier: {plural(packed, 'run')}; again=true trains them here, too")
-    if stale := sum(not inventory.is_valid(name) for name in inventory.recorded):
+    if stale := sum(not catalogue.is_valid(name) for name in catalogue.recorded):
         notes.append(f"made by other code or damaged: {plural(stale, 'record')}; only chosen ones are replaced")
     return notes
 
@@ -157,11 +170,3 @@ def _fit_budget(seconds: Mapping[str, float], request: Request) -> tuple[list[st
             "hours", request.hours, f"is too little: the shortest run takes {human_time(least)}, {enough}"
         )
     return chosen, max(ends, default=0.0)
-
-
-def _can_draw(item: Item, inventory: Inventory, chosen: Iterable[str], is_narrow: bool) -> bool:
-    """Return whether the call draws an item: the papers' from any runs, and ours, for `hours` alone, from all."""
-    there = inventory.recorded.union(chosen, inventory.packed if inventory.was_drawn(item) else ())
-    if item.experiments:
-        return item.config.kind == "table" or not there.isdisjoint(item.possible_runs)
-    return not is_narrow and there.issuperset(item.runs)

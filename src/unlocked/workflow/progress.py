@@ -19,7 +19,7 @@ from unlocked._utils.console import say
 from unlocked._utils.paths import PROGRAM
 from unlocked._utils.units import human_time, plural
 from unlocked.planning.plan import Plan
-from unlocked.store._inventory import STARTING as STARTING
+from unlocked.store._catalogue import STARTING as STARTING
 from unlocked.workflow.scheduling import Call
 from unlocked.workflow.terminal import STATUS
 
@@ -75,7 +75,7 @@ class Progress:
         self._trainings = {job.wildcards.run: job for job in jobs if job.rule.name in call.rules and self.runs}
         self._drawings = [job for job in jobs if job.rule.name in call.plan.items]
         self.items = len(self._drawings)
-        chosen = call.choice.seconds if call.choice else {}
+        chosen = call.choice.seconds
         self.estimates = {name: chosen.get(name, run.estimate().seconds + STARTING) for name, run in self.runs.items()}
         self.at_once = _count_at_once(call.plan, call.workflow, call.workflow.local_exec)
         self._busy = min(self.at_once, len(self.estimates) or self.items or 1)  # jobs that share the observed speed
@@ -280,11 +280,11 @@ def what_to_open(call: Call, figures: Path) -> str:
     items = call.plan.items
     if "report" in targets:
         return f"open {call.results / scale / 'report.html'}"
-    if call.choice and not targets:
+    if not (call.choice.is_whole or targets):
         targets = [name for name in call.choice.items if items[name].config.label]
     if 0 < len(targets) <= OPENED and all(target in items for target in targets):
         endings = {"figure": "pdf", "table": "md"}
         files = (f"{items[t].stem(figures, scale)}.{endings[items[t].config.kind]}" for t in targets)
         return f"open {' '.join(files)}"
-    options = f" --scale {scale}" * bool(call.choice)  # the target of this name would train all other runs
+    options = f" --scale {scale}" * (not call.choice.is_whole)  # the target of this name would train all other runs
     return f"tables and figures are in {figures / scale}; `{PROGRAM} report{options}` makes one page of all"

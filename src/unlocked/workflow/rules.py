@@ -21,21 +21,19 @@ from pathlib import Path
 from typing import Any
 
 from unlocked import fingerprint
-from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config, published
 from unlocked.planning._selection import select_cells
-from unlocked.planning._shipped import find_file
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, estimate_job
 from unlocked.settings import Settings, build, dotted, setting
-from unlocked.store._inventory import Inventory, list_recorded
+from unlocked.store._catalogue import Catalogue
 from unlocked.store.integrity import closest_existing, refuse_impossible
 from unlocked.workflow import snakemake_patches, targets, terminal
-from unlocked.workflow._choice import Choice, Request, choose_runs
+from unlocked.workflow._choice import Choice, Request, choose_all, choose_runs
 from unlocked.workflow.progress import Progress, _count_at_once, what_to_open
 from unlocked.workflow.scheduling import Call
 
@@ -86,7 +84,11 @@ class Setup:
     figures: Path
     wandb_upload: bool
     log: str = "brief"
-    choice: Choice | None = None  # made by `cells` and `hours`
+    choice: Choice | None = None
+
+    @functools.cached_property
+    def chosen(self) -> Choice:
+        return self.choice or choose_all(self.plan, Catalogue(self.plan, self.results, self.figures))
 
     @classmethod
     def read_or_exit(cls, values: Mapping[str, Any], workflow: Any = None) -> Setup:
@@ -134,14 +136,12 @@ class Setup:
 
     def call(self, workflow: Any) -> Call:
         """Return the description of this call of Snakemake, given its `workflow` object."""
-        return Call(self.plan, self.results, self.options(), workflow, self.choice)
+        return Call(self.plan, self.results, self.options(), workflow, self.chosen)
 
     @property
     def _packs_runs(self) -> bool:
         """Whether `all` includes the table of runs, which needs some that are recorded here."""
-        if "compare" in self.plan.runtime:  # it may be the shipped one, in which a user's methods have no place
-            return False
-        return bool(self.choice.runs) if self.choice else not self.plan.only_shipped
+        return bool(self.chosen.runs) and "compare" not in self.plan.runtime  # a user's methods are not shipped
 
 
 def _read_settings(given: dict[str, Any]) -> WorkflowSettings:
@@ -156,34 +156,33 @@ def _read_settings(given: dict[str, Any]) -> WorkflowSettings:
 
 
 def _choose(plan: Plan, own: WorkflowSettings, workflow: Any) -> tuple[Plan, Choice | None]:
-    """Return the plan with recorded and requested cells, and the choice of `cells`, `hours` or `compare`."""
-    results = Path(own.results)
+    """Return the plan with recorded and requested cells, and the choice among them."""
+    catalogue = Catalogue(plan, Path(own.results), Path(own.figures))
     if workflow is not None and not workflow.is_main_process:  # a cluster's job, whose run the main process chose
         return plan.including(plan.possible_runs), None
     compares = "compare" in plan.runtime and not plan.only_shipped
     if not (own.cells or own.hours or compares):
         own.refuse_idle("again", False, "cells or hours, or compare")
-        return plan.including(list_recorded(plan, results)), None
+        return (plan := plan.including(catalogue.recorded)), choose_all(plan, catalogue)
     if plan.only_shipped:
         raise SettingError("reuse", "shipped", "trains nothing: leave it out, `cells` and `hours` keep shipped runs")
     request = Request(own.cells, own.hours, own.again)
     if workflow is not None:  # Snakemake knows its targets and its executor only after it has read the Snakefile
-        words = _parse_targets(sys.argv)
+        words = _parse_targets(*sys.argv)
         if "pilot" in words:
             raise SettingError("target", "pilot", "trains the whole sweep: leave out `cells` and `hours`")
         named = [name for word in words for name in ([word] if word in plan.items else _list_group(plan, word))]
         at_once = _count_at_once(plan, workflow, is_local=not targets.runs_on_cluster(sys.argv[1:]))
         request = replace(request, at_once=at_once, targets=() if "all" in words else dict.fromkeys(named))
-    inventory = Inventory(plan, results, Path(own.figures))
-    choice = choose_runs(plan, inventory, request)
-    return plan.including({*inventory.recorded, *choice.runs}), choice
+    choice = choose_runs(plan, catalogue, request)
+    return plan.including({*catalogue.recorded, *choice.runs}), choice
 
 
-def _parse_targets(arguments: Sequence[str]) -> list[str]:
+@functools.cache
+def _parse_targets(program: str, *words: str) -> list[str]:
     """Return the targets of Snakemake's command line, e.g. not the `all` of `--cores all`; none for other programs."""
     from snakemake.cli import get_argument_parser
 
-    program, *words = arguments
     return list(get_argument_parser().parse_known_args(words)[0].targets or ()) if "snakemake" in program else []
 
 
@@ -202,7 +201,8 @@ def refuse_unknown_targets(arguments: Sequence[str], snakefile: str) -> None:
     program, *words = arguments
     if "snakemake" not in program or not _is_ours(snakefile):
         return
-    if line := targets.explain_unknown(words, config.ROOT) or targets._explain_repeated_config(words):
+    named = [word for word in _parse_targets(*arguments) if word.isidentifier()]
+    if line := targets.explain_unknown(words, config.ROOT, named) or targets._explain_repeated_config(words):
         sys.exit(f"unlocked: {line}")
 
 
@@ -241,7 +241,12 @@ class Display:
     def report_failure(self) -> None:
         """Print what was built, what failed, and why."""
         self._sum_up()
-        if self.setup.choice and self.progress and (held := self.progress._list_held_back()):
+        if (
+            self.setup.chosen.runs
+            and not self.setup.chosen.is_whole
+            and self.progress
+            and (held := self.progress._list_held_back())
+        ):
             say("drawing them without the runs that failed")
             self._run_command("item", *held, stdout=subprocess.DEVNULL)
             self._pack_runs()
@@ -251,22 +256,22 @@ class Display:
     def _pack_runs(self) -> None:
         """Add the finished runs to the table of runs, whose rule Snakemake leaves out after a failure."""
         setup = self.setup
-        if setup._packs_runs and Inventory(setup.plan, setup.results, setup.figures).recorded:
+        if setup._packs_runs and Catalogue(setup.plan, setup.results, setup.figures).recorded:
             table = setup.figures / setup.plan.scale.name / "runs.csv"
             self._run_command("runs", "--out", str(table), stdout=subprocess.DEVNULL)
 
     def _show_cells(self) -> None:
         """Print the selected cells with our values beside the published ones, or else how many have a result."""
         setup = self.setup
-        if setup.choice and setup.choice.cells:
-            self._run_command("cells", setup.choice.cells)
+        if setup.chosen.cells:
+            self._run_command("cells", setup.chosen.cells)
         elif compared := [item for item in setup.plan.items.values() if item.additions]:
             for path in (Path(files_of(setup, item).get("md", "")) for item in compared):
                 lines = path.read_text(encoding="utf-8").splitlines() if path.is_file() else []
                 print(*(line for line in lines if line.startswith(("|", "‡"))), sep="\n")
         elif self.progress and any(setup.plan.items[job.rule.name].cells for job in self.progress._drawings):
-            inventory = Inventory(setup.plan, setup.results, setup.figures)
-            there = inventory.recorded.union(inventory.packed)
+            catalogue = Catalogue(setup.plan, setup.results, setup.figures)
+            there = catalogue.recorded.union(catalogue.packed)
             filled = [not there.isdisjoint(one.cell.possible) for one in select_cells(setup.plan, "")]
             say(f"{sum(filled)} of {len(filled)} cells with a published accuracy have a result at this scale")
 
@@ -310,23 +315,11 @@ def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
     shipped items on request take their place.
     """
     plan = setup.plan
-    items = [plan.items[name] for name in _list_group(plan, group) if not setup.choice or name in setup.choice.items]
-    if plan.only_shipped:  # if there is nothing to draw, the job of every item reports it
-        recorded = list_recorded(plan, setup.results)
-        begun = {item.name for item in items if item.experiments and not recorded.isdisjoint(item.runs)}
-        shipped = [item for item in plan.items.values() if was_shipped(item, plan.scale.name)]
-        drawable = begun.union(item.name for item in shipped)
-        items = (
-            [item for item in items if item.name in drawable]
-            or [item for item in shipped if item.config.on_request and group in (None, item.paper) and not setup.choice]
-            or items
-        )
-    return [file for item in items for file in files_of(setup, item).values()]
-
-
-def was_shipped(item: Item, scale: str) -> bool:
-    """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
-    return find_file(paths.writable_path(paths.FIGURES), item.stem(Path(), scale).with_suffix(".json")).is_file()
+    names = [name for name in _list_group(plan, group) if name in setup.chosen.items]
+    if plan.only_shipped and not names:  # if there is nothing to draw, the job of every item reports it
+        names = [name for name in sorted(setup.chosen.items) if group in (None, plan.items[name].paper)]
+        names = names or _list_group(plan, group)
+    return [file for name in names for file in files_of(setup, plan.items[name]).values()]
 
 
 def as_parameter(value: Any) -> Callable[[Any], Any]:
@@ -398,7 +391,7 @@ def outputs(setup: Setup, item: Item, report: Callable[..., Any]) -> dict[str, A
     """Return the files of an item by suffix. The one for Snakemake's report is wrapped in its function `report`."""
     files = files_of(setup, item)
     kind = item.config.kind
-    if setup.plan.only_shipped or setup.choice:  # items may be drawn from their old files, which must not be deleted
+    if not setup.chosen.is_whole:  # items may be drawn from their old files, which must not be deleted
         from snakemake.ioflags import update
 
         files = {suffix: update(path) for suffix, path in files.items()}

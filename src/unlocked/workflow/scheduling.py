@@ -20,9 +20,10 @@ from unlocked.errors import choose
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Item, Plan
 from unlocked.store import integrity
+from unlocked.store._catalogue import Catalogue
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.workflow import fork_server
-from unlocked.workflow._choice import Choice
+from unlocked.workflow._choice import Choice, choose_all
 
 AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
 EVERY = "*"  # value of that variable for all runs
@@ -47,7 +48,7 @@ class Call:
 
     def __init__(self, plan: Plan, results: Path, options: str, workflow: Any, choice: Choice | None = None) -> None:
         self.plan = plan
-        self.choice = choice
+        self.choice = choice or choose_all(plan, Catalogue(plan, results))
         self.results = results
         self.options = options
         self.workflow = workflow
@@ -56,7 +57,7 @@ class Call:
         }  # a workflow that imports this one can rename them
         on_cpu = plan.runtime.get("device", "cpu") == "cpu"
         self.forks = on_cpu and plan.runtime.get("threads", 1) == 1  # whether jobs are forks of the preloaded process
-        self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), plan.runs[name]))
+        self.is_valid = self.choice.catalogue.is_valid
         self.listen = functools.cache(lambda: fork_server.listen(plan))
         self.start_early = functools.cache(self._start_early)
         self._say_once = functools.cache(say)
@@ -69,7 +70,7 @@ class Call:
 
     def folder(self, name: str) -> Path:
         """Return the folder of a run's record."""
-        return integrity.folder_of(self.results, self.plan.runs[name])
+        return self.choice.catalogue.folder(name)
 
     def summaries(self, runs: Iterable[str]) -> list[str]:
         """Return the `summary.json` paths of runs, the files by which Snakemake tracks records."""
@@ -106,20 +107,14 @@ class Call:
         """Return the function by which Snakemake gets an item's input files: the records that the item reads.
 
         The function also marks the item to be drawn again if a record is missing, invalid or newer than the item's
-        `files`. With `reuse=shipped`, every item is drawn again and needs no records; with a choice, only the chosen.
+        `files`. If the call trains only some runs or none, the item is always drawn again.
         """
 
         def needs(_: object) -> list[str]:
-            if self.plan.only_shipped:
-                self._make_again(files)
-                return []
-            if self.choice:
-                self._tell_choice()
-                self._make_again(files)
-                return self.summaries(name for name in item.runs if name in self.choice.runs)
-            read = self.summaries(item.runs)
-            if self.workflow.is_main_process and (
-                not all(map(self.is_valid, item.runs)) or is_newer_than_items(read, files)
+            self._tell_choice()
+            read = self.summaries(name for name in item.runs if name in self.choice.runs)
+            if self.workflow.is_main_process and not (
+                self.choice.is_whole and all(map(self.is_valid, item.runs)) and not is_newer_than_items(read, files)
             ):
                 self._make_again(files)
             return read
@@ -128,8 +123,7 @@ class Call:
 
     def _print_choice(self) -> None:
         """Sum up the choice. A dry run lists its runs, too, below Snakemake's own output."""
-        assert self.choice is not None
-        if self.workflow.dryrun:
+        if self.workflow.dryrun and self.choice.notes:
             atexit.register(print, *filter(None, self.choice.runs.values()), *self.choice.notes, sep="\n")
         else:
             for line in self.choice.notes:
@@ -137,10 +131,8 @@ class Call:
 
     def _list_chosen(self) -> list[str]:
         """Return the records that a choice asks for, also for items that cannot be drawn yet."""
-        if not self.choice:
-            return []
         self._tell_choice()
-        return self.summaries(self.choice.runs)
+        return [] if self.choice.is_whole else self.summaries(self.choice.runs)
 
     @functools.cached_property
     def _priorities(self) -> dict[str, int]:
@@ -151,7 +143,7 @@ class Call:
         """
         seconds = {name: run.estimate().seconds for name, run in self.plan.runs.items()}
         items = sorted(self.plan.items.values(), key=lambda item: sum(map(seconds.__getitem__, item.runs)))
-        order = [*self.plan.items, *self.choice.runs] if self.choice else []
+        order = [] if self.choice.is_whole else [*self.plan.items, *self.choice.runs]
         for group in ([item for item in items if item.config.label], items):
             order += [item.name for item in group]
             order += [name for item in group for name in sorted(item.runs, key=seconds.__getitem__, reverse=True)]

@@ -82,7 +82,7 @@ def find_targets(words: Sequence[str], prefixes: Iterable[str]) -> Iterator[str]
             yield word
 
 
-def explain_unknown(words: Sequence[str], root: Path) -> str | None:
+def explain_unknown(words: Sequence[str], root: Path, targets: Iterable[str] | None = None) -> str | None:
     """Return one line about the first unknown target, with the closest names, or about a repeated list; else None."""
     words = _respell(words)
     for key, separator in (("set=", " "), ("cells=", " "), ("plugins=", ","), ("compare=", "; ")):
@@ -90,7 +90,7 @@ def explain_unknown(words: Sequence[str], root: Path) -> str | None:
             return f'Snakemake would keep only the last {key}: give it once, as {key}"{separator.join(values)}"'
     names = list_targets(root)
     groups = [path.parent.name for path in (root / "configs").glob("*/items.yaml")]
-    for word in find_targets(words, groups):
+    for word in find_targets(words, groups) if targets is None else targets:
         if word not in names and word not in INNER:
             nearest = difflib.get_close_matches(word, names, n=3, cutoff=0.0)
             return f"there is no target {word!r}: did you mean {', '.join(nearest)}? {paths.PROGRAM} --help lists all"

@@ -1,41 +1,50 @@
-"""Which of a scale's possible runs have results, and what the others would cost here. Needs no pandas or torch."""
+"""The catalogue of runs: what there is of each, where, and what the rest would cost. Needs no pandas or torch."""
 
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from unlocked._utils import paths
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
 from unlocked.planning.config import read_yaml
-from unlocked.planning.plan import Item, Plan
+from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.store import integrity, migrations, provenance
 
 STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
 
 
-def list_recorded(plan: Plan, results: Path) -> set[str]:
-    """Return the ids of the plan's possible runs that have a record, whether it is valid or not."""
-    folders = (path.parent for path in (results / plan.scale.name).glob("*/*/summary.json"))
-    return {folder.name for folder in folders} & plan.possible_runs.keys()
+def was_shipped(item: Item, scale: str, figures: Path = paths.FIGURES) -> bool:
+    """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
+    return _shipped.find_file(paths.writable_path(figures), item.stem(Path(), scale).with_suffix(".json")).is_file()
 
 
-class Inventory:
+def can_draw(item: Item, runs: Collection[str]) -> bool:
+    """Return whether some runs are enough for an item: cells and claims need none, curves one, the rest all theirs."""
+    if item.curves:
+        return any(name in runs for name in item.possible_runs)
+    return bool(item.cells) or item.paper == CLAIMS or all(name in runs for name in item.runs)
+
+
+class Catalogue:
     """The records in `results`, and the runs that were shipped or packed into the folder of `figures`."""
 
-    def __init__(self, plan: Plan, results: Path, figures: Path) -> None:
+    def __init__(self, plan: Plan, results: Path, figures: Path = paths.FIGURES) -> None:
         self.runs = plan.possible_runs
         self.results = results
-        self.recorded = list_recorded(plan, results)
-        self._table = _shipped.find_table(figures, plan.scale)
-        self.packed = _shipped.read_seconds(self._table)
-        self.is_valid = functools.cache(lambda name: integrity.is_valid(self._folder(name), self.runs[name]))
+        summaries = (results / plan.scale.name).glob("*/*/summary.json")
+        self.recorded = {path.parent.name for path in summaries} & self.runs.keys()  # whether valid or not
+        self.table = _shipped.find_table(figures, plan.scale)
+        self.packed = _shipped.read_seconds(self.table)
+        self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), self.runs[name]))
         self._slowness = functools.cache(self._measure_slowness)
 
-    def _folder(self, name: str) -> Path:
+    def folder(self, name: str) -> Path:
+        """Return the folder of a run's record."""
         return integrity.folder_of(self.results, self.runs[name])
 
     def has_result(self, name: str) -> bool:
@@ -44,9 +53,11 @@ class Inventory:
             return self.is_valid(name)
         return name in self.packed and not self.runs[name]._list_plugins()  # a user's code may have changed since
 
-    def was_drawn(self, item: Item) -> bool:
-        """Return whether an item has files beside the packed runs. If not, these may lack the histories for it."""
-        return item.stem(self._table.parent, "").with_suffix(".json").is_file()
+    def list_drawable(self, item: Item) -> set[str]:
+        """Return the runs from which an item can be drawn. If it was not packed with them, they may lack histories."""
+        return self.recorded.union(
+            self.packed if was_shipped(item, self.table.parent.name, self.table.parents[1]) else ()
+        )
 
     def estimate_seconds(self, name: str) -> float:
         """Return a run's estimated time, corrected by how long finished runs took against their estimates."""
@@ -75,9 +86,9 @@ class Inventory:
         """Yield a recorded run with its seconds, if it was completed under today's conditions."""
         run = self.runs[name]
         with suppress(OSError, ValueError, KeyError, TypeError, SettingError):  # damaged records are trained again
-            summary = migrations.read_stored_summary(self._folder(name))
+            summary = migrations.read_stored_summary(self.folder(name))
             made = summary["provenance"]
-            device = read_yaml(self._folder(name) / "config.yaml")["runtime"]["device"]
+            device = read_yaml(self.folder(name) / "config.yaml")["runtime"]["device"]
             is_here = device != "cpu" or made["hardware"]["processor"] == provenance.processor_name()
             if is_here and (summary["status"], device, made["threads"]) == ("completed", run.runtime.device, threads):
                 yield run, summary["durations"]["wall_seconds"]

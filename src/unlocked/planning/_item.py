@@ -1,0 +1,94 @@
+"""A table or figure with its runs, and the part of a plan that selections of cells read."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Protocol
+
+from unlocked.items.cell import TableCell
+from unlocked.papers.run import Run
+from unlocked.planning.config import RunFactory, Scale
+from unlocked.planning.schema import SUFFIXES, ItemConfig
+
+
+@dataclass(frozen=True)
+class Addition:
+    """A method that is not the paper's, in one table or figure."""
+
+    changes: str  # as settings, e.g. `guess=mine`
+    label: str
+    colour: str  # empty if it has none
+    places: tuple[int, ...]  # of the cells and curves that it is compared with, in the item's `experiments`
+    runs: Mapping[str, str]  # its runs, by those of these cells and curves
+
+
+@dataclass(frozen=True)
+class Item:
+    """A table or figure and the runs from which it is made."""
+
+    paper: str  # or CLAIMS, for items about the claims of all papers
+    id: str
+    config: ItemConfig
+    runs: tuple[str, ...]
+    cells: tuple[TableCell, ...] = ()  # the published cells that it shows, each with our runs
+    left_out: int = 0  # how many of its `experiments` the scale does not run
+    curves: tuple[TableCell, ...] = ()  # these experiments, as cells without a published value
+    additions: tuple[Addition, ...] = ()  # by the setting `compare`; their runs are among `runs`
+
+    def without_additions(self) -> Item:
+        """Return the item as it is without the setting `compare`."""
+        added = {name for addition in self.additions for name in addition.runs.values()}
+        added -= {name for cell in self.experiments for name in cell.runs}
+        return replace(self, additions=(), runs=tuple(name for name in self.runs if name not in added))
+
+    @property
+    def experiments(self) -> tuple[TableCell, ...]:
+        """The paper's experiments that it shows: curves, then cells."""
+        return (*self.curves, *self.cells)
+
+    @property
+    def possible_runs(self) -> tuple[str, ...]:
+        """The ids of all runs that it can show, in the paper's order."""
+        return tuple(dict.fromkeys(itertools.chain(*(cell.possible for cell in self.experiments), self.runs)))
+
+    def showing(self, runs: Container[str]) -> Item:
+        """Return the item with exactly those of its possible runs that are among `runs`."""
+
+        def keep(names: Iterable[str]) -> tuple[str, ...]:
+            return tuple(name for name in names if name in runs)
+
+        cells = tuple(replace(cell, runs=keep(cell.possible)) for cell in self.cells)
+        curves = tuple(replace(curve, runs=keep(curve.possible)) for curve in self.curves)
+        left_out = sum(not curve.runs for curve in curves)
+        return replace(self, runs=keep(self.possible_runs), cells=cells, curves=curves, left_out=left_out)
+
+    @property
+    def name(self) -> str:
+        """The name, unique over all papers, e.g. `acid_figure_5`."""
+        return f"{self.paper}_{self.id}"
+
+    @property
+    def title(self) -> str:
+        """What the item shows, preceded by the paper's number if there is one: `Figure 5: ...`."""
+        label = self.config.label
+        title = self.config.title
+        return f"{label}: {title}" if label else title[:1].upper() + title[1:]
+
+    @property
+    def suffixes(self) -> tuple[str, ...]:
+        """The suffixes of the item's files."""
+        return SUFFIXES[self.config.kind]
+
+    def stem(self, figures: Path, scale: str) -> Path:
+        """Return the path of the item's files without suffix."""
+        return figures / scale / self.paper / self.id
+
+
+class Planned(Protocol):
+    scale: Scale
+    items: dict[str, Item]
+    possible_runs: dict[str, Run]
+    factories: dict[str, RunFactory]
