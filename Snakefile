@@ -2,7 +2,7 @@
 
 Targets: `all` (default), `papers` (only their numbered tables and figures), a paper (`acid`), `claims`, a single table
 or figure (`acid_figure_5`), `report`, `wandb_report`, `snakemake_report`, and `pilot`, which chooses learning rates.
-Only some runs: `--config cells="acid_table_4 workers=64"` or `hours=8`, see docs/cells.md.
+Only some runs: `--config cells="acid_table_4 workers=64"` (docs/cells.md); pausing: `hours=8` or `until=0.5` (epochs).
 Settings: `--config scale=reduced device=cuda wandb=online set="seeds=[0] acid.workers=[4,16]"`, see docs/settings.md.
 Another workflow can import this one as a `module`, with these settings as its `config`. Its folders are then set by
 `results` and `figures`, not by `prefix`.
@@ -44,7 +44,8 @@ wildcard_constraints:
 rule all:
     input:
         flow.files_of_items(setup),
-        table_of_runs if setup._packs_runs else [],
+        table_of_runs if setup.packs_runs and not call.choice.pauses else [],
+        lambda w: call.list_chosen(),
 
 
 rule papers:
@@ -59,7 +60,7 @@ for group in (*flow.PAPERS, flow.CLAIMS):
             group
         input:
             flow.files_of_items(setup, group),
-            lambda w: call._list_chosen(),
+            lambda w: call.list_chosen(),
 
 
 include: "workflow/rules/data.smk"

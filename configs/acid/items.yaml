@@ -10,6 +10,7 @@
 # over_time (simulated; over_log_time: its logarithm), final (the last value). `view` lists those of a saved view.
 figure_1:
   kind: figure
+  over_time: true
   view: [consensus_distance, train_loss, test_accuracy, test_loss, learning_rate]
   label: Figure 1
   title: A²CiD² compared with doubling the communication rate
@@ -53,6 +54,7 @@ figure_2:
   build: unlocked.papers.acid.items.figures.figure_2
 figure_3:
   kind: figure
+  over_time: true
   label: Figure 3
   title: asynchronous training on the complete graph
   paper_setting: &cifar10 CIFAR-10, ResNet-18, 300 epochs
@@ -73,6 +75,7 @@ figure_3:
     - grid: { method: allreduce, workers: "${scale.acid.largest}" }
 figure_4:
   kind: figure
+  over_time: true
   label: Figure 4
   title: training loss on the ring with and without A²CiD²
   paper_setting: *cifar10
@@ -87,6 +90,7 @@ figure_4:
     - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.workers}", rate: 1.0 }
 figure_5:
   kind: figure
+  over_time: true
   label: Figure 5
   title: training loss and consensus distance on the ring in the larger setting
   paper_setting: &imagenet ImageNet, ResNet-50, 90 epochs
@@ -208,6 +212,7 @@ agreement:
   cells_of: [table_4, table_5]
 doubled_rate:
   kind: figure
+  over_time: true
   title: training loss and consensus distance at twice the communication rate
   caption: >
     Training loss of the workers (mean over their mini-batches) and consensus distance on a ring of
@@ -220,6 +225,7 @@ doubled_rate:
     - grid: { method: acid, graph: ring, workers: "${scale.acid.largest}", rate: 1.0 }
 narrow_ring:
   kind: figure
+  over_time: true
   title: the large ring with a narrow net and a quarter of the paper's learning rate
   caption: >
     Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
@@ -260,6 +266,7 @@ graphs:
   build: unlocked.papers.acid.items.figures.graphs
 complete_graph:
   kind: figure
+  over_time: true
   title: the complete graph against all-reduce
   caption: >
     Training loss of the workers for the asynchronous baseline on the complete graph (one communication per gradient)
@@ -272,6 +279,7 @@ complete_graph:
     - grid: { method: baseline, graph: complete, workers: "${scale.acid.workers}" }
 ring_curves:
   kind: figure
+  over_time: true
   title: training loss and consensus distance on the ring
   caption: >
     (a) Training loss of the workers with and without A²CiD² for growing numbers of workers n, at one communication per
@@ -284,6 +292,7 @@ ring_curves:
     - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
 larger_setting:
   kind: figure
+  over_time: true
   title: training curves of the larger setting on the ring, against epochs and time
   caption: >
     Training loss of the workers and test accuracy of the averaged model at one communication per gradient. Gradient

@@ -156,6 +156,7 @@ figure_2:
     - { <<: *blocks_8, model.auxiliary_width: 1, target: local, guess: random, distribution: gaussian, auxiliary: cnn, space: [activity, weight] }
 figure_3:
   kind: figure
+  over_time: true
   label: Figure 3
   title: loss over the training, 8 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
@@ -170,6 +171,7 @@ figure_3:
     - { <<: *blocks_8, target: global, guess: random, distribution: gaussian, space: [activity, weight] }
 figure_4:
   kind: figure
+  over_time: true
   label: Figure 4
   title: local guesses in the activities, 8 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
@@ -184,6 +186,7 @@ figure_4:
     - { <<: *blocks_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
 figure_5:
   kind: figure
+  over_time: true
   label: Figure 5
   title: local guesses in the weights, 8 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
@@ -198,6 +201,7 @@ figure_5:
     - { <<: *blocks_8, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: weight, measure.tensors: true }
 figure_6:
   kind: figure
+  over_time: true
   label: Figure 6
   title: loss over the training, 16 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
@@ -230,6 +234,7 @@ figure_7:
     - { <<: *blocks_16, model.auxiliary_width: 1, target: local, guess: random, distribution: gaussian, auxiliary: cnn, space: [activity, weight] }
 figure_8:
   kind: figure
+  over_time: true
   label: Figure 8
   title: local guesses in the activities, 16 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
@@ -244,6 +249,7 @@ figure_8:
     - { <<: *blocks_16, target: global, guess: local, auxiliary: [cnn, mlp, linear], space: activity }
 figure_9:
   kind: figure
+  over_time: true
   label: Figure 9
   title: local guesses in the weights, 16 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
@@ -487,6 +493,7 @@ alignment_same_weights:
         auxiliary: "${scale.forward_gradient.auxiliary}"
 learning_curves:
   kind: figure
+  over_time: true
   view: [test_accuracy, train_loss, test_loss, cosine/0, cosine/6]
   title: learning curves
   caption: >

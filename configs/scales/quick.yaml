@@ -146,6 +146,7 @@ acid:
     larger_setting_statistics:
       note: "This scale has no second data set: it uses the same data with a small convolutional net."
   training:
+    runtime: { keep_weights: false }
     data: { name: digits }
     model: { name: mlp }
     # 166 gradients per worker with 64 workers; without momentum, a ring of 64 needs about chi1 = 208 time units to mix
@@ -182,6 +183,7 @@ forward_gradient:
     - { when: { model.name: resnet18_16, auxiliary: [mlp, linear], target: local }, use: *final }
     - { when: { model.name: resnet18_16, auxiliary: [mlp, linear], guess: [ntk, fixed_ntk] }, use: *final }
   training:
+    runtime: { keep_weights: false }
     data: { name: digits, augmentation: none }
     model: { width: 0.125, init: default, auxiliaries: default }
     # the run is too short for a decaying learning rate

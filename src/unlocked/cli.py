@@ -11,6 +11,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 import traceback
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -75,7 +76,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--list": {"type": Path, "metavar": "FILE", "help": "file with a list of runs, written by an earlier version"},
     "--index": {"type": Path, "help": "write a list of the runs to this file when all are trained"},
     "--against": {"type": Path, "metavar": "FILE", "help": "compare the results with those in this table of runs"},
-    "--restore": {**ZIP, "help": "create the records of the shipped runs, or of those in another runs.zip"},
+    "--restore": {**ZIP, "help": "create the records of the shipped runs, or the runs in a file of --out"},
     "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, from recorded or shipped runs"},
     "--gallery": {**FLAG, "help": "write all tables and figures on a Markdown page, instead of the HTML report"},
     "--wandb": {**FLAG, "help": "write the W&B reports, offline, instead of the HTML report"},
@@ -85,6 +86,10 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--width": {"type": float, "default": 1.0, "help": "width of the network in forward_gradient (default: 1)"},
     "--write": {**FLAG, "help": "update the generated files"},
     "--again": {**FLAG, "help": "also train runs that already have a record"},
+    "--deadline": {"type": float, "metavar": "TIME", "help": "pause at this Unix time: $(date -d '2 hours' +%%s)"},
+    "--small": {**FLAG, "help": "with --out: weights in half precision, without the optimiser's momentum"},
+    "--pending": {**FLAG, "help": "if an item lacks runs, write a placeholder that says so instead of failing"},
+    "run": {"metavar": "RUN", "help": "id of a finished run, or the folder of its record"},
     "--alone": {**FLAG, "help": "run in this process, not in a fork of the workflow's preloaded process"},
     "--serve": {"type": int, "metavar": "NUMBER", "help": "run commands from workflow jobs, sent to this socket"},
 }
@@ -199,21 +204,37 @@ def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
 
 def train(arguments: argparse.Namespace) -> None:
     """Train runs described in config files, or runs of the plan."""
+    if arguments.deadline is not None and time.time() >= arguments.deadline:  # before the slow imports
+        print("the deadline has passed: nothing is trained")
+        return
     runs, items = select_runs(arguments)
     if arguments.scale != OPTIONS["--scale"]["default"] and (others := {run.scale for run in runs} - {arguments.scale}):
         raise SettingError("--scale", arguments.scale, f"is for runs of the plan; these files say {min(others)}")
     items |= {run.id: arguments.items for run in runs if arguments.items}
     from unlocked import launcher
+    from unlocked.store import integrity
     from unlocked.training.runner import train
 
-    done = train(runs, arguments.results, items, arguments.again)
+    done = train(runs, arguments.results, items, arguments.again, arguments.deadline)
     if (here := launcher.set_rank_variables()) is not None and here.rank:
         return  # only rank 0 reports
-    print(f"{len(done)} of {len(runs)} runs trained, {len(runs) - len(done)} already there")
-    if arguments.index is not None:
+    may_pause = [run for run in runs if arguments.deadline or run.runtime.until]
+    left = {run.id for run in may_pause if not integrity.is_valid(integrity.folder_of(arguments.results, run), run)}
+    paused = f", {len(left)} left for the next call" if left else ""
+    print(f"{len({*done} - left)} of {len(runs)} runs trained, {len(runs) - len({*done} | left)} already there{paused}")
+    if arguments.index is not None and not left:
         from unlocked._compat.run_lists import index_text
 
         write_output(arguments.index, index_text(runs, arguments.results))
+
+
+def evaluate(arguments: argparse.Namespace) -> None:
+    """Compute the test accuracy of a finished run again, from its weights."""
+    from unlocked.planning.config import _read_runtime
+    from unlocked.training._evaluation import evaluate_run, find_record, format_evaluation
+
+    result = evaluate_run(find_record(arguments.run, arguments.results), _read_runtime(arguments.runtime))
+    print(json.dumps(result, indent=1) if arguments.json else format_evaluation(result))
 
 
 def reproduce(arguments: argparse.Namespace) -> None:
@@ -245,6 +266,8 @@ def item(arguments: argparse.Namespace) -> int:
 
 def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     """Create one figure or table. The message of any error names it."""
+    from unlocked.report._pending import MissingRuns, write_placeholder
+
     if plan.only_shipped or plan.scale.head.shipped == plan.scale.name:
         from unlocked.report.redraw import build
     else:
@@ -252,12 +275,14 @@ def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     try:
         print(*build(plan.item(name), plan, arguments.results, arguments.figures), sep="\n")
     except Exception as error:
-        error.add_note(f"{name} was not drawn")
-        raise
+        if not (isinstance(error, MissingRuns) and arguments.pending):
+            error.add_note(f"{name} was not drawn")
+            raise
+        print(*write_placeholder(plan.item(name), read_sources(arguments, arguments.names)), sep="\n")
 
 
 def runs(arguments: argparse.Namespace) -> None:
-    """Write a table of a scale's finished runs, compare them with an earlier table, or restore the shipped runs."""
+    """Pack a scale's runs with a table of them, compare them with an earlier table, or restore packed runs."""
     from unlocked.report import runs_table
 
     sources = read_sources(arguments)
@@ -266,7 +291,8 @@ def runs(arguments: argparse.Namespace) -> None:
     elif arguments.against:
         print(runs_table.compare(runs_table.table(sources), arguments.against, sources.records))
     else:
-        print(runs_table.write(sources, arguments.out or arguments.figures / sources.plan.scale.name / "runs.csv"))
+        out = arguments.out or arguments.figures / sources.plan.scale.name / "runs.csv"
+        print(runs_table.write(sources, out, arguments.small))
 
 
 def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
@@ -407,8 +433,9 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
         claims: f"{RECORDED} --json --power",
     },
     "train and compare": {
-        train: f"configs {RECORDED} --change --runs --batch --items --list --index --again --alone",
-        runs: f"{RECORDED} --out --against --restore",
+        train: f"configs {RECORDED} --change --runs --batch --items --list --index --again --alone --deadline",
+        runs: f"{RECORDED} --out --small --against --restore",
+        evaluate: "run --results --runtime --json",
         data: "names --root --out",
     },
     "plan": {
@@ -421,7 +448,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
         pilot: RECORDED,
         docs: f"{RECORDED} --write",
         bench: "name --turns --width --json",
-        item: f"names {RECORDED} --serve",
+        item: f"names {RECORDED} --pending --serve",
     },
 }
 COMMANDS: dict[Action, str] = {action: options for group in GROUPS.values() for action, options in group.items()}
@@ -430,7 +457,7 @@ COMMANDS: dict[Action, str] = {action: options for group in GROUPS.values() for 
 _EXCLUDED: dict[Action, dict[str, str]] = {  # by command and option: the options that have no effect beside it
     plan: {"--stale": "--paper --json", "--same-results": "--paper --json"},
     train: {"configs": "--runs --batch --list", "--list": "--batch --runtime"},
-    runs: {"--restore": "--against --out", "--against": "--out"},
+    runs: {"--restore": "--against --out --small", "--against": "--out --small"},
     report: {"--wandb": "--out"},
 }
 _UNUSED: dict[Action, str] = {train: "--figures", doctor: "--figures"}  # scripts pass all folders to every command

@@ -13,7 +13,6 @@ import pytest
 from flow import finish, snakemake
 from scales import read_plan
 from unlocked import cli
-from unlocked.errors import SettingError
 from unlocked.items.agreement import measure_agreement
 from unlocked.items.cell import matches
 from unlocked.planning import migrations
@@ -145,10 +144,8 @@ def test_what_cannot_work_gets_one_line(settings, told):
         Setup.read_or_exit(settings)
 
 
-def test_too_few_hours_name_enough(plan, results):
-    with pytest.raises(SettingError, match="is too little") as refusal:
-        choose(plan, results, hours=0.001)
-    assert len(choose(plan, results, hours=float(str(refusal.value).rpartition("=")[2])).runs) == 1
+def test_a_run_that_is_longer_than_the_hours_begins_on_each_core(plan, results):
+    assert len(choose(plan, results, hours=0.001, at_once=3).runs) == 3
 
 
 def test_hours_keep_their_order_and_go_on(results, pretend):
@@ -162,7 +159,8 @@ def test_hours_keep_their_order_and_go_on(results, pretend):
     firsts = [own for own, turn in zip(seconds.values(), turns, strict=True) if turn == 1]
     assert firsts == sorted(firsts)
     today = choose(plan, results, hours=30, at_once=2, cells="forward_gradient").runs
-    assert 50 < sum(map(seconds.get, today)) / 3600 <= 60
+    hours = sorted(seconds[name] / 3600 for name in today)
+    assert sum(hours[:-2]) < 60 <= sum(hours) + 0.01  # only the last run of each core passes the deadline
     for name in today:
         pretend(plan.possible_runs[name])
     tomorrow = choose(plan, results, hours=30, cells="forward_gradient").runs

@@ -56,12 +56,10 @@ def watch(shown, clock, seconds, tick, is_live=False):
     shown._go_on(is_live)
 
 
-def test_the_beginning(shown):
+def test_the_beginning(shown, monkeypatch):
     """The first message has the number of runs, the expected time, and how many runs have a checkpoint or a record."""
     first, *_ = shown.runs
-    partial = Path(f"{shown.call.folder(first)}.partial")
-    partial.mkdir(parents=True)
-    (partial / "checkpoint-0.pt").touch()
+    monkeypatch.setattr(shown.call.choice.catalogue, "find_checkpoint", {first: "a checkpoint"}.get)
     about = f"about {human_time(sum(shown.estimates.values()) + 3 * progress.DRAWING)} with 1 at a time"
     assert shown.beginning() == f"3 runs to train, {about}; 1 of them from checkpoints on"
     del shown.runs[first]
@@ -179,7 +177,7 @@ def test_a_run_that_does_not_learn_is_named_once(shown, capsys):
 
 def test_the_items_of_the_papers_come_first(tmp_path):
     plan = Plan("quick")
-    priorities = Call(plan, tmp_path, "", workflow(plan, ()))._priorities
+    priorities = Call(plan, tmp_path, "", workflow(plan, ())).priorities
     theirs = [item for item in plan.items.values() if item.config.label]
     runs = {name for item in theirs for name in item.runs}
     assert min(priorities[item.name] for item in theirs) > max(map(priorities.get, runs))

@@ -1,5 +1,7 @@
 """Tables and figures, which depend only on run records. Each has its own rule, so that it can be built by its name."""
 
+PENDING = ["--pending"] if call.choice.pauses else []
+
 for item in plan.items.values():
 
     rule:
@@ -13,7 +15,7 @@ for item in plan.items.values():
             str(setup.results / plan.scale.name / item.paper / "logs" / f"{item.id}.log"),
         benchmark:
             str(setup.results / plan.scale.name / item.paper / "benchmarks" / f"{item.id}.tsv")
-        priority: call._prioritise(item.name)
+        priority: call.prioritise(item.name)
         localrule: True
         conda:
             "../../environment.yml"
@@ -21,7 +23,7 @@ for item in plan.items.values():
             title=flow.as_parameter(item.title),
             caption=flow.as_parameter(plan.caption(item)),
             item=item.name,
-            options=flow.as_parameter(setup.options("--figures", setup.figures, runtime=False)),
+            options=flow.as_parameter(setup.options("--figures", setup.figures, *PENDING, runtime=False)),
             code=flow.code_parameter(item),
             settings=flow.settings_digest(setup, item),
         shell:

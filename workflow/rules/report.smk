@@ -15,7 +15,7 @@ rule runs:
     """Write the table of all runs: main results, cost, code and data versions, and a digest of each history."""
     input:
         flow.files_of_items(setup),
-        lambda w: call._list_chosen(),
+        lambda w: call.list_chosen(),
         code=paths.PACKAGE / "report" / "runs_table.py",
     output:
         update(table_of_runs),  # it keeps the shipped runs, so Snakemake must not delete it first

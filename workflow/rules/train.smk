@@ -3,6 +3,8 @@
 from unlocked.workflow.executors import Executor, share_gpu_model
 
 RECORD = str(setup.results / plan.scale.name / "{paper}" / "{run}" / "summary.json")
+# Snakemake counts a job without its output as failed. If runs can pause, the output only says that one had its turn.
+TURN = str(setup.results / plan.scale.name / "{paper}" / "logs" / "{run}.turn")
 executor = Executor(plan, workflow)
 
 
@@ -20,17 +22,17 @@ rule train:
     input:
         inputs_of_run,
     output:
-        update(RECORD),  # keeps an older record until the new one is complete
+        touch(TURN) if call.choice.pauses else update(RECORD),  # keeps an older record until the new one is complete
     log:
         str(setup.results / plan.scale.name / "{paper}" / "logs" / "{run}.log"),
     wildcard_constraints:
         run=flow.runs_of_one_process(setup),
-    priority: lambda w: call._priorities[w.run]
+    priority: lambda w: call.priorities[w.run]
     group:
         lambda w: executor.group(plan.runs[w.run])
     conda:
         "../../environment.yml"
-    threads: lambda w: flow.resources_of(plan.runs[w.run]).threads
+    threads: lambda w: call.choice.threads.get(w.run) or flow.resources_of(plan.runs[w.run]).threads
     resources:
         mem_mb=lambda w, attempt: flow.resources_of(plan.runs[w.run], attempt).mem_mb,
         runtime=lambda w, attempt: flow.resources_of(plan.runs[w.run], attempt).runtime,

@@ -26,7 +26,7 @@ from unlocked.fingerprint.normal_form import SHOWN
 
 _LIBRARIES = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
 _PLAIN = (type(None), type(...), bool, int, float, complex, str, bytes)
-_say_once = functools.cache(say)
+say_once = functools.cache(say)
 
 
 def digest_entry(entry: registry._Entry) -> str:
@@ -37,7 +37,7 @@ def digest_entry(entry: registry._Entry) -> str:
     try:
         return fingerprint.digest(*_Reader(entry.file).read(value))
     except Exception as error:
-        _say_once(f"{entry} has no fingerprint ({named(error)}), so its runs are trained anew at every call")
+        say_once(f"{entry} has no fingerprint ({named(error)}), so its runs are trained anew at every call")
         return secrets.token_hex(8)
 
 

@@ -120,6 +120,11 @@ def find_stale(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] | 
     return stale
 
 
+def _keep_precision(run: Run) -> dict[str, str]:
+    """Return the only runtime setting that is part of a run's id. The commit may not know the others."""
+    return {"precision": low} if (low := run.identity().get("runtime.precision")) else {}
+
+
 def _ask_commit(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] | None) -> dict[str, Any]:
     """Return the answer to `QUESTION` that the code of a commit gives."""
     code = "archive", "--end-of-options", commit, "src", "configs", "workflow"
@@ -127,7 +132,9 @@ def _ask_commit(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] |
     if packed is None:
         raise SettingError("--stale", commit, "must be a commit of the repository that this code is in")
     scales = sorted({run.scale for run in runs.values()}) if overrides is not None else []
-    settings = [{"paper": run.paper, **plain(run, later=False)} for run in runs.values()]
+    settings = [
+        {"paper": run.paper, **plain(run, later=False), "runtime": _keep_precision(run)} for run in runs.values()
+    ]
     with tempfile.TemporaryDirectory() as folder:
         with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
             archive.extractall(folder, filter="data")

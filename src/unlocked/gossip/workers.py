@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -250,6 +250,7 @@ class Evaluator:
     batch_norm: str  # statistics of the averaged model: recalibrate, average (of the workers') or worker0
     recalibration_batches: int
     train_limit: int
+    tested: dict[str, Tensor] = field(default_factory=dict, compare=False, repr=False)  # state of the last average
 
     def __post_init__(self) -> None:
         _Alignment.ensure_(self.model)
@@ -265,6 +266,7 @@ class Evaluator:
             copy_buffers_(self.model, buffers[0])
         else:
             copy_buffers_(self.model, {k: torch.stack([b[k].double() for b in buffers]).mean(0) for k in buffers[0]})
+        self.tested.update({name: tensor.clone() for name, tensor in self.model.state_dict().items()})
         part = self._drawn(len(train), self.train_limit, "training images for evaluation")
         accuracy, loss = evaluate.accuracy_and_loss(self.model, self.data.test)
         train_accuracy, train_loss = evaluate.accuracy_and_loss(self.model, train, indices=part)

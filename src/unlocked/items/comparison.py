@@ -26,6 +26,7 @@ def compare_cells(context: Context, measures: Mapping[str, pd.Series] | None = N
         The columns `item`, the settings of the paper's experiment, `metric`; `ours` and `ours_deviation` over the
         `runs` that did not diverge (missing without any), `diverged`; `published` and `published_deviation` as text,
         with the paper's digits, and `published_runs`. If runs have different copies of a data set, also `our_copy`.
+        If some are `unfinished`, that column says how far the first of a cell has come.
     """
     frames = context.frames
     measures = {"accuracy": 100 * frames.column("test_accuracy").astype(float), **(measures or {})}
@@ -34,7 +35,8 @@ def compare_cells(context: Context, measures: Mapping[str, pd.Series] | None = N
     copies = name_copies(frames.runs)
     rows = []
     for cell in context.cells:
-        finished = [name for name in cell.runs if name in diverged.index]
+        finished = [name for name in cell.runs if name in diverged.index and name not in context.unfinished]
+        progress = next(filter(None, map(context.unfinished.get, cell.runs)), None)
         measure = measures.get(cell.metric, pd.Series(math.nan, diverged.index))
         values = pd.Series([measure[name] for name in finished if not diverged[name]], dtype=float)
         rows.append(
@@ -50,6 +52,7 @@ def compare_cells(context: Context, measures: Mapping[str, pd.Series] | None = N
                 "published_deviation": cell.deviation,
                 "published_runs": cell.repeats,
                 **({"our_copy": copies.get(finished[0]) if finished else None} if len(copies) else {}),
+                **({"unfinished": progress} if context.unfinished else {}),
             }
         )
     return pd.DataFrame(rows)
@@ -63,8 +66,10 @@ def look_up_setting(context: Context, name: str) -> pd.Series:
 
 
 def format_ours(cell: Row, spec: str = ".1f") -> str:
-    """Return our value in a row of `compare_cells` as text: mean and deviation, or `not run`."""
-    return mean_deviation("ours", spec, 1.0)(cell) if cell["runs"] or cell["diverged"] else NOT_RUN
+    """Return our value in a row of `compare_cells` as text: mean and deviation, `epoch 12 of 100` or `not run`."""
+    if cell["runs"] or cell["diverged"]:
+        return mean_deviation("ours", spec, 1.0)(cell)
+    return progress if isinstance(progress := cell.get("unfinished"), str) else NOT_RUN
 
 
 def format_published(cell: Row) -> str:
@@ -114,12 +119,13 @@ def _describe_sources(context: Context, numbers: pd.DataFrame) -> list[str]:
     """Return notes that say how many runs are behind our values and the paper's, and where the paper's are from."""
     seeds = numbers["runs"] + numbers["diverged"]
     counts = sorted({*seeds} - {0})
+    run = "finished" if context.unfinished else "run"
     if not counts:
-        ours = "Ours: none of these experiments was run at this scale."
+        ours = f"Ours: none of these experiments was {run} at this scale."
     else:
         several = f"mean ± standard deviation over {' or '.join(str(n) for n in counts if n > 1)} seeds"
         ours = "Ours: " + ("one seed" if counts == [1] else several + "; without ±, one seed" * (1 in counts)) + "."
-        ours += f" {(seeds == 0).sum()} of {len(seeds)} cells were not run at this scale." * bool((seeds == 0).any())
+        ours += f" {(seeds == 0).sum()} of {len(seeds)} cells were not {run} at this scale." * bool((seeds == 0).any())
     repeats = " or ".join(f"{n:g}" for n in sorted(numbers["published_runs"].dropna().unique()))
     spread = f" ±: standard deviation over {repeats} runs." if repeats else ""
     return [ours, f"Published: {context.label} of {context.source}.{spread}"]

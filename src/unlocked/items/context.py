@@ -33,6 +33,7 @@ class Context:
     numbers: pd.DataFrame | None = None  # from the item's CSV file, if its runs have no histories any more
     cells: tuple[TableCell, ...] = ()  # the published cells that the item shows, each with our runs
     source: str = ""  # the edition of the paper that the cells are from, and how it was read
+    unfinished: Mapping[str, str] = field(default_factory=dict)  # how far such runs have come, by id
 
     def learning_rates(self, frames: Frames, *by: str) -> str:
         """Return a note for a table: the learning rates of its rows, and how they were chosen.
@@ -120,6 +121,7 @@ def note_of_copies(runs: pd.DataFrame) -> str:
 
 
 def lost(runs: pd.DataFrame) -> str:
-    """Return ` (2 diverged)`; empty if no run diverged."""
-    count = int(runs["diverged"].sum()) if len(runs) else 0
-    return f" ({count} diverged)" if count else ""
+    """Return ` (2 diverged, 1 unfinished)`; empty if all runs are completed."""
+    counts = {name: int(runs[name].dropna().astype(bool).sum()) for name in ("diverged", "unfinished") if name in runs}
+    text = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
+    return f" ({text})" if text else ""

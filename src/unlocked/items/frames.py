@@ -108,10 +108,14 @@ class Frames:
         """Return a metric over time for every group of runs, with the mean and the range over the runs.
 
         The columns are metric, those of `by` (which may include `index`), step, `x` (mean over the runs), mean, low,
-        high, and runs (their number).
+        high, and runs (their number). An unfinished run is a curve of its own, described in the column `unfinished`.
         """
+        runs = self.runs
+        if self.column("unfinished").notna().any():
+            runs = runs.assign(unfinished="seed " + runs["seed"].astype(str) + " at " + runs["unfinished"])
+            by = [*by, "unfinished"]
         rows = self.history[self.history["metric"] == metric]
-        rows = rows.join(self.runs[[name for name in by if name != "index"]], on="run")
+        rows = rows.join(runs[[name for name in by if name != "index"]], on="run")
         groups = rows.groupby(["metric", *by, "step"], dropna=False, sort=False)
         value = {x: (x, "mean"), "mean": ("value", "mean"), "low": ("value", "min"), "high": ("value", "max")}
         return groups.agg(**value, runs=("value", "count")).reset_index()

@@ -55,6 +55,7 @@ YELLOW = "#F0E442"
 BLUE = "#0072B2"
 RED = "#D55E00"
 PURPLE = "#CC79A7"
+_UNFINISHED = {"linewidth": 0.8, "alpha": 1, "marker": "o", "markevery": [-1], "markersize": 3.5, "mfc": "white"}
 
 
 def new(
@@ -82,6 +83,8 @@ def panel(axes: Iterable[Axes], titles: Sequence[str]) -> None:
 
 def legend_below(figure: Figure, handles: Sequence[Any], labels: Sequence[str], columns: int) -> None:
     """Add one legend for all panels below the figure."""
+    if any("(unfinished: " in label for label in labels):  # these labels are long
+        columns = min(columns, 2 if figure.get_figwidth() >= PAGE else 1)
     figure.legend(handles, labels, loc="upper center", bbox_to_anchor=(0.5, 0.0), ncols=columns)
 
 
@@ -98,6 +101,8 @@ def shared_legend(figure: Figure, columns: int) -> None:
 def legends_below(axes: Iterable[Axes], columns: int | Sequence[int] = 2) -> None:
     """Add a legend below each panel. `columns` is the number of columns for all legends, or one number for each."""
     for ax, count in zip(axes, itertools.repeat(columns) if isinstance(columns, int) else columns, strict=False):
+        if any("(unfinished: " in str(line.get_label()) for line in ax.lines):
+            count = 1
         if ax.has_data():
             ax.legend(loc="upper center", bbox_to_anchor=(0.5, -0.22), ncols=count, columnspacing=1.0)
         else:
@@ -158,7 +163,18 @@ def footer(figure: Figure, text: str) -> None:
 
 
 def curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:
-    """Plot the column `mean` against x, and a band from `low` to `high`. `look` contains options of `Axes.plot`."""
+    """Plot the column `mean` against x, and a band from `low` to `high`. `look` contains options of `Axes.plot`.
+
+    Rows of unfinished runs become thin lines that end in a ring, with their progress in the label.
+    """
+    if "unfinished" in data and (is_unfinished := data["unfinished"].notna()).any():
+        for progress, own in data.assign(x=np.asarray(x)).groupby("unfinished"):
+            label = f"{look.get('label', '_')} (unfinished: {progress})"
+            ax.plot(own["x"], own["mean"], **{**look, **_UNFINISHED, "label": label})
+        if is_unfinished.all():
+            return
+        x = np.asarray(x)[~is_unfinished]
+        data = data[~is_unfinished]
     (line,) = ax.plot(x, data["mean"], **look)
     if band:
         ax.fill_between(x, data["low"], data["high"], color=line.get_color(), alpha=0.15, linewidth=0)
@@ -193,7 +209,8 @@ def draw_curves(
             options = options | {"label": f"{options['label']} ({lost} of {count} diverged)"}
         for ax, metric, x in panels:
             data = own[(own["metric"] == metric) & own[x].notna()]
-            curve(ax, data[x], data, options, band=band)
+            if len(data) or "unfinished" not in own or own["unfinished"].isna().any():
+                curve(ax, data[x], data, options, band=band)
 
 
 def draw(

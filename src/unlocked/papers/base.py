@@ -20,7 +20,12 @@ class Measurement:
 class Training(Protocol):
     """A training run in progress, as the training loop sees it.
 
-    It is created by `Trainer(run, data)`. If it starts processes, it also has a method `close()`.
+    It is created by `Trainer(run, data)`. It may also have:
+
+    - `close()`, if it starts processes;
+    - `gradients`, their number so far, if a step is not one gradient;
+    - `glance(gradients)`, a `Measurement` of the training loss since the last evaluation, which changes nothing;
+    - `weights()`, the state dict of the last tested network, for the result of the static `build_model(run, data)`.
     """
 
     spans: int  # parts of the run; an evaluation follows each

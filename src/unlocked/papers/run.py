@@ -70,6 +70,14 @@ class Runtime(Settings):
     )
     verify_data: bool = setting(True, "check the published checksums of downloaded data sets")
     force: bool = setting(False, "train runs even if they seem too large for this machine (time, memory, threads)")
+    _: KW_ONLY
+    until: float | None = setting(
+        None,
+        "pause trainings after so many epochs; a later call goes on; null: train to the end",
+        above=0,
+        most=1e6,
+        later=True,
+    )
 
     @property
     def kind(self) -> str:
@@ -86,6 +94,8 @@ class NetworkRuntime(Runtime):
         "precision of the network's layers in training; bfloat16: autocast, needs hardware support (CPU or GPU)",
         names=PRECISIONS,
     )
+    _: KW_ONLY
+    keep_weights: bool = setting(True, "keep the final model in the record; off at the scale `quick`", later=True)
 
 
 @dataclass(frozen=True)
@@ -450,6 +460,7 @@ class Paper:
     kind_of: Callable[[Mapping[str, Any]], type[Run]]  # finds the kind for settings keyed by dotted name
     data: tuple[str, ...] = ()  # names of the data sets that it trains on
     source: str = ""  # the edition that `configs/<key>/cells.csv` is from, and how it was read
+    momentum_key: str = "m"  # under which the states of its trainings hold the optimiser's momentum
 
 
 def number(value: float) -> str:

@@ -10,6 +10,8 @@ from unlocked._utils import csv_reader, paths
 from unlocked.planning.config import Scale
 
 TABLE = "runs.csv"
+UNFINISHED = "unfinished"  # a run's status
+OWN = "figures"  # in the folder of results: what was drawn there to leave the shipped files alone
 # Scales of which only a few runs are shipped. Their usual folder is the user's: git would overwrite its ignored files.
 PARTIAL = paths.FIGURES / "partial"
 
@@ -33,12 +35,37 @@ def find_table(figures: Path, scale: Scale) -> Path:
     return shipped if shipped.is_file() and not own.is_file() else own
 
 
+def list_tables(figures: Path, scale: Scale) -> list[Path]:
+    """Return the tables with a scale's runs; the later counts. A user's own does not hide runs shipped since."""
+    tables = (PARTIAL / scale.name / TABLE, find_table(figures, scale))
+    return list({table.resolve(): table for table in tables if table.is_file()}.values())
+
+
+def list_packs(table: Path) -> list[Path]:
+    """Return the files with the records of a table's runs, in the order in which they were added."""
+    paths = (table.with_suffix(".zip"), *sorted(table.parent.glob(f"{table.stem}-[0-9][0-9][0-9].zip")))
+    return list(filter(Path.is_file, paths))
+
+
+def is_shipped(figures: Path, scale: Scale) -> bool:
+    """Return whether a scale's files in a folder of figures are the project's own, which git tracks."""
+    return figures.resolve() == (paths.FIGURES if scale.head.shipped == scale.name else PARTIAL).resolve()
+
+
 def read_seconds(table: Path) -> Mapping[str, float]:
-    """Return the runs of such a table with the seconds that each took, 0 if unknown; none without a file."""
-    return _read_seconds(table.absolute(), table.stat().st_mtime_ns) if table.is_file() else {}
+    """Return the finished runs of such a table with the seconds that each took, 0 if unknown; none without a file."""
+    return _read_runs(table.absolute(), table.stat().st_mtime_ns)[0] if table.is_file() else {}
+
+
+def read_unfinished(table: Path) -> Mapping[str, int]:
+    """Return the unfinished runs of such a table with their gradients so far."""
+    return _read_runs(table.absolute(), table.stat().st_mtime_ns)[1]
 
 
 @functools.lru_cache(maxsize=4)
-def _read_seconds(table: Path, _changed: int) -> dict[str, float]:
-    rows = csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds",))
-    return {row["run"]: float(row["seconds"] or 0) for _, row in rows}
+def _read_runs(table: Path, _changed: int) -> tuple[dict[str, float], dict[str, int]]:
+    rows = [
+        row for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients"))
+    ]
+    unfinished = {row["run"]: int(float(row["gradients"])) for row in rows if row.get("status") == UNFINISHED}
+    return {row["run"]: float(row["seconds"] or 0) for row in rows if row["run"] not in unfinished}, unfinished

@@ -19,7 +19,7 @@ from unlocked.papers.run import Run
 from unlocked.settings import Settings, dotted, flatten, names, nest, specs
 
 FORMAT = 2  # current format of checkpoints, tables of runs, settings files and chosen learning rates
-RECORD_FORMAT = 3  # current format of the summaries of records; since 3, they may list the pieces of their code
+RECORD_FORMAT = 4  # current format of the summaries of records; 3 added the pieces of their code, 4 their legs
 SCALE_FORMAT = 3  # current format of scale files; since 3, the numbers of figures and tables are the papers' own
 SINCE = "was removed in 0.2.0, see CHANGELOG.md"
 

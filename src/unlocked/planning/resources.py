@@ -70,12 +70,12 @@ def has_bfloat16(kind: str) -> bool:
     return not CPU.is_file() or bool(re.search(r"\b(avx512_bf16|amx_bf16|bf16)\b", CPU.read_text()))
 
 
-def refuse_excess(run: Run, processes: int) -> None:
+def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
     """Raise `SettingError` if this machine cannot train a run in reasonable time.
 
     Refused are bfloat16 without hardware support, which is about ten times as slow, and runs that need more threads or
-    memory than the machine has or more than `MOST_DAYS`. `processes` is the number of the run's processes on this
-    machine.
+    memory than the machine has or, unless the run `pauses`, more than `MOST_DAYS`. `processes` is the number of the
+    run's processes on this machine.
     """
     if getattr(run.runtime, "precision", "float32") == "bfloat16" and not has_bfloat16(run.device):
         right = "this machine has no units for it, and would take about ten times as long as with float32"
@@ -94,6 +94,6 @@ def refuse_excess(run: Run, processes: int) -> None:
             f"takes about {human_bytes(need)} of memory, this machine has {human_bytes(have)}: make it smaller, {force}"
         )
         raise SettingError("run", run.id, right)
-    if cost.seconds > MOST_DAYS * 86400:
+    if cost.seconds > MOST_DAYS * 86400 and not pauses:
         right = f"takes about {human_time(cost.seconds)}, more than {MOST_DAYS} days: make it smaller, {force}"
         raise SettingError("run", run.id, right)

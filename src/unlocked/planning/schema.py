@@ -77,6 +77,7 @@ class ItemConfig(Settings):
     view: tuple[str, ...] = setting((), "metrics in a saved W&B view of its runs")
     on_request: bool = setting(False, "whether it is built only if it is named as a target")
     headline: tuple[dict[str, Any], ...] = setting((), "settings of the cells that `hours` trains first")
+    over_time: bool = setting(False, "whether it is a figure of curves over the training, which draws unfinished runs")
 
     def __post_init__(self) -> None:
         if isinstance(self.build, str):

@@ -76,6 +76,7 @@ class _Pairs:
         self._addition = addition
         self._label = f"{_ADDED} {addition.label}"
         self._paper = context.frames
+        self._progress = next(filter(None, map(sources.catalogue.unfinished.get, addition.runs.values())), NOT_RUN)
         self._added, _ = sources._gather([*dict.fromkeys(addition.runs.values())])
         names = {old: new for old, new in addition.runs.items() if new in self._added.runs.index}
         runs = self._added.runs.loc[[*names.values()]].set_axis(pd.Index(names, name="run", dtype="str"))
@@ -86,7 +87,7 @@ class _Pairs:
         self._frames = Frames(runs, pd.concat(histories or [history], ignore_index=True))
         places = enumerate(item.cells, len(item.curves))
         cells = tuple(replace(cell, runs=cell.possible * (place in addition.places)) for place, cell in places)
-        self._context = replace(context, cells=cells)
+        self._context = replace(context, cells=cells, unfinished={})
 
     def _build(self, frames: Frames) -> Any:
         return pkgutil.resolve_name(self._item.config.build)(replace(self._context, frames=frames))
@@ -104,7 +105,7 @@ class _Pairs:
     def add_rows(self, table: Table) -> Table:
         """Return a table with two more rows for each row of the compared cells: values, and differences."""
         if self._frames.runs.empty:
-            return _append_rows(table, {self._label: {table.columns[1]: NOT_RUN}}, self.describe(), [])
+            return _append_rows(table, {self._label: {table.columns[1]: self._progress}}, self.describe(), [])
         made = self._build(self._frames)
         place, format_value = made._layout
         seeds = self._frames.runs.groupby("seed").groups.items()

@@ -14,17 +14,18 @@ import pandas as pd
 from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time, plural
-from unlocked.items.comparison import NOT_RUN, compare_cells, format_ours, format_published
+from unlocked.items.comparison import compare_cells, format_ours, format_published
 from unlocked.items.context import Context, data_titles
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, Row
 from unlocked.planning import captions
 from unlocked.planning._selection import Selected, note_unmatched, parse_words, select_cells
+from unlocked.planning._shipped import OWN
 from unlocked.planning.plan import Item
 from unlocked.report import build
 from unlocked.report.sources import Sources
 
-_MEASURED = ("ours", "ours_deviation", "runs", "diverged")
+_MEASURED = ("ours", "ours_deviation", "runs", "diverged", "unfinished")
 
 
 def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
@@ -44,7 +45,7 @@ def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
         is_shipped = not missing and not catalogue.recorded.issuperset(one.runs)
         rows.append(
             _describe_cell(one)
-            | {name: None if pd.isna(value[name]) else value[name] for name in _MEASURED}
+            | {name: None if pd.isna(value.get(name)) else value[name] for name in _MEASURED}
             | {
                 "our_data": data_titles(frames.runs.filter(one.cell.possible, axis="index")),
                 "missing": missing,
@@ -71,7 +72,8 @@ def _measure_item(item: Item, sources: Sources) -> tuple[Frames, list[Row]]:
     """Return an item's finished runs, and the row of `compare_cells` for each of its cells and curves."""
     if all(cell.metric == "accuracy" for cell in item.cells):
         frames, _ = sources._gather(item.runs, only_histories=False)
-        numbers = compare_cells(Context(item.name, "", "", "", frames, cells=item.experiments))
+        unfinished = sources.catalogue.unfinished
+        numbers = compare_cells(Context(item.name, "", "", "", frames, cells=item.experiments, unfinished=unfinished))
     else:  # the table's function knows how its values are computed
         context = build._gather_context(item, sources)
         frames = context.frames
@@ -86,6 +88,8 @@ def format_command(sources: Sources, selection: str, again: bool = False) -> str
     home = Path.cwd() if paths.ROOT == paths.WHEEL_COPY else paths.ROOT  # where the command works
     for key, folder, usual in (("results", sources.results, "results"), ("figures", sources.figures, "paper_figures")):
         settings[key] = "" if folder.resolve() == (home / usual).resolve() else os.path.abspath(folder)
+    if sources.figures == sources.results / OWN:
+        del settings["figures"]
     settings |= {key: str(value) for key, value in plan.runtime.items() if (key, value) != ("reuse", "shipped")}
     words = (f"{key}={shlex.quote(value)}" for key, value in settings.items() if value)
     return " ".join([paths.PROGRAM, "--config", *words])
@@ -126,11 +130,12 @@ def _format_item(sources: Sources, item: Item, rows: Sequence[Row]) -> str:
 
 def _format_values(row: Row) -> Mapping[str, str]:
     seconds = [*row["seconds"].values()]
-    ours = format_ours(row)
+    finished = row["runs"] + row["diverged"]
+    ours = format_ours(row) + (f"; another seed at {row['unfinished']}" if finished and row["unfinished"] else "")
     return {
         "published": format_published(row) or NONE,
         "ours": ours,
-        "seeds": NONE if ours == NOT_RUN or not seconds else str(row["runs"] + row["diverged"]),
+        "seeds": str(finished) if finished and seconds else NONE,
         "trained on": row["our_data"] or NONE,
         "one run here": human_time(seconds[0]) if seconds else NONE,
     }

@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from unlocked._utils.units import plural
-from unlocked.errors import DataError
 from unlocked.items import output
 from unlocked.items._copies import note_copies
 from unlocked.items.context import Context, note_of_copies, note_of_rate
@@ -20,14 +19,11 @@ from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import Item, Plan
 from unlocked.report._additions import add_methods
+from unlocked.report._pending import MissingRuns, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.report.sources import load_existing_records as load_existing_records
 from unlocked.settings import flatten
 from unlocked.store._catalogue import can_draw
-
-
-class _MissingRuns(DataError):
-    """An item cannot be drawn from the runs that there are."""
 
 
 def context_of(item: Item, plan: Plan, results: Path) -> Context:
@@ -41,19 +37,22 @@ def _gather_context(item: Item, sources: Sources) -> Context:
     item = item.without_additions()
     wanted = [name for name in item.possible_runs if name in plan.runs]
     needs_histories = not item.cells or bool(item.curves) or any(cell.metric != "accuracy" for cell in item.cells)
-    frames, others = sources._gather(wanted, needs_histories)
+    frames, others = sources._gather(wanted, needs_histories, item.config.over_time)
+    unfinished = {name: text for name, text in sources.catalogue.unfinished.items() if name in wanted}
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
     is_misplaced = bool(item.cells and wanted) and not sources.results.exists() and "compare" not in plan.runtime
-    if (is_misplaced and frames.runs.empty) or not can_draw(item, {*frames.runs.index, *others.index}):
+    if (is_misplaced and frames.runs.empty and not unfinished) or not can_draw(
+        item, {*frames.runs.index, *others.index}
+    ):
         lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
-        raise _MissingRuns(f"{lacks}: {sources.command(item.name)}" + f" cells={item.name}" * (not wanted))
+        raise MissingRuns(f"{lacks}: {sources.command(item.name)}" + f" cells={item.name}" * (not wanted))
     if missing and not item.experiments and (lost := sources.shipped_table.index.intersection(missing).tolist()):
         lacks = f"{len(lost)} of its {plural(len(wanted), 'run')} were shipped without their histories"
-        raise _MissingRuns(f"{lacks}: {sources.command(item.name)}")
-    shown = item.showing(frames.runs.index) if item.experiments else item
+        raise MissingRuns(f"{lacks}: {sources.command(item.name)}")
+    shown = item.showing({*frames.runs.index, *unfinished}) if item.experiments else item
     known = context(shown, plan, frames)
-    caption = known.caption + note_copies(frames.runs, others)
-    return replace(known, caption=caption, planned=len(shown.runs or item.possible_runs))
+    caption = known.caption + note_copies(frames.runs, others) + note_unfinished(unfinished)
+    return replace(known, caption=caption, unfinished=unfinished, planned=len(shown.runs or item.possible_runs))
 
 
 def context(item: Item, plan: Plan, frames: Frames) -> Context:

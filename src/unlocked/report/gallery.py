@@ -16,7 +16,7 @@ from unlocked.items.comparison import NOT_RUN
 from unlocked.items.output import write_text
 from unlocked.items.table import OURS
 from unlocked.papers import PAPERS
-from unlocked.planning._shipped import PARTIAL
+from unlocked.planning._shipped import OWN, PARTIAL
 from unlocked.planning.plan import Item
 from unlocked.report.markdown import format_item, format_table
 from unlocked.report.sources import Sources, show
@@ -45,16 +45,19 @@ def _label(item: Item) -> str:
 
 def link_item(item: Item, sources: Sources, figures: str = FROM_MANUAL) -> str:
     """Return the address of an item's files without suffix, given that of the folder of all figures."""
-    usual, partial = (item.stem(Path(folder), sources.plan.scale.name).as_posix() for folder in ("", PARTIAL.name))
-    is_partial = sources.found(f"{usual}.json") == sources.found(f"{partial}.json")
-    return f"{figures}/{partial if is_partial else usual}"
+    scale = sources.plan.scale.name
+    stem = sources.found(item.stem(Path(), scale).with_suffix(".json")).with_suffix("")
+    if stem.is_relative_to(sources.results / OWN):
+        return f"{figures}/{quote(os.path.relpath(stem, sources.found(scale).parent))}"
+    folder = PARTIAL.name if stem.parents[2].name == PARTIAL.name else ""
+    return f"{figures}/{item.stem(Path(folder), scale).as_posix()}"
 
 
 def render_gallery(sources: Sources, figures: str = FROM_MANUAL) -> str:
     """Return the page. `figures` is the address of the folder of all figures, as seen from the page."""
     scale = sources.plan.scale
     numbered = {paper: sort_numbered(sources.items(paper)) for paper in PAPERS}
-    is_shipped = scale.name in (MANUAL_SCALE, "reduced")
+    is_shipped = scale.name == scale.head.shipped
     parts = [
         INTRODUCTION.format(
             count=sum(map(len, numbered.values())),
@@ -102,7 +105,8 @@ def _has_results(item: Item, sources: Sources) -> bool:
     if table := shown["table"]:
         ours = [row[place] for row in table.rows for place, name in enumerate(table.columns) if name.endswith(OURS)]
         return NOT_RUN not in ours or any(re.search(r"\d", cell) for cell in ours)
-    return bool(shown["runs"]) or not (item.runs or item.left_out)
+    is_begun = item.config.over_time and not sources.catalogue.unfinished.keys().isdisjoint(item.runs)
+    return bool(shown["runs"]) or is_begun or not (item.runs or item.left_out)
 
 
 def _render_item(item: Item, sources: Sources, figures: str) -> str:

@@ -47,6 +47,8 @@ def list_facts(sources: Sources, built: list[bool]) -> dict[str, str]:
     origin = origin_of(runs)
     known = runs if origin else sources.frames.runs
     number = counted(known, len(plan.default_runs), origin)
+    if unfinished := sources.catalogue.unfinished:
+        number += f"; {len(unfinished)} unfinished"
     seconds = known["wall_seconds"].sum() if len(known) else 0
     return {
         "Scale": f"{plan.scale.name}: {plan.scale.about}",
@@ -103,7 +105,9 @@ def list_of_runs(paper: str, sources: Sources) -> pd.DataFrame:
     """
     plan = sources.plan
     known = sources.runs
-    planned = pd.Index([name for name, run in plan.default_runs.items() if run.paper == paper], dtype=object)
+    unfinished = {name: f"unfinished: {progress}" for name, progress in sources.catalogue.unfinished.items()}
+    listed = (*plan.default_runs, *unfinished)
+    planned = pd.Index([name for name in listed if plan.possible_runs[name].paper == paper], dtype=object)
     names = planned.append(known.runs.index[known.column("paper") == paper]).unique()
     runs = Frames(known.runs.reindex(names), known.history)
     took = {
@@ -111,7 +115,9 @@ def list_of_runs(paper: str, sources: Sources) -> pd.DataFrame:
         for title, (key, form) in TOOK.items()
     }
     origin = runs.column("origin").fillna("").str.removesuffix(" with this version")
-    status = (runs.column("status").fillna("not trained") + ", " + origin).str.removesuffix(", ")
+    status = (
+        runs.column("status").astype(object).fillna(unfinished).fillna("not trained") + ", " + origin
+    ).str.removesuffix(", ")
     readers = [plan.items_of(name) if name in plan.runs else known.runs.at[name, "items"] for name in names]
     return pd.DataFrame({"Run": names, "Status": status, **took, "Items": readers})
 

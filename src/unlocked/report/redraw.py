@@ -25,6 +25,7 @@ from unlocked.items.table import Table
 from unlocked.planning._shipped import TABLE, find_file
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report import build as builds
+from unlocked.report._pending import MissingRuns
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store._catalogue import was_shipped
 from unlocked.store.record import Record, to_frames
@@ -37,7 +38,7 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     path = find_file(FIGURES, item.stem(Path(), plan.scale.name).with_suffix(".csv"))
     try:
         return builds._write_item(item, sources, figures)
-    except builds._MissingRuns as missing:
+    except MissingRuns as missing:
         if item.additions:
             raise
         if not was_shipped(item, plan.scale.name, FIGURES):
@@ -87,7 +88,7 @@ def refuse_others(item: Item, sources: Sources) -> None:
         lost = len(shipped - {*item.runs})
         new = len({*item.runs} - shipped)
         what = f"these settings leave out {lost} and add {new} of the {len(shipped)} runs that its numbers are from"
-        raise DataError(f"{item.name}: {what}: undo them, or train without reuse=shipped")
+        raise MissingRuns(f"{item.name}: {what}: undo them, or train without reuse=shipped")
 
 
 def known_runs(item: Item, sources: Sources) -> list[Record]:

@@ -1,4 +1,4 @@
-"""The table of runs: one row per finished run of a scale, with its main results and a digest of its history.
+"""The table of runs: one row per run of a scale, with its main results and a digest of its history.
 
 The table is stored with the scale's figures, so that a run that is trained again can be compared with it. On a
 processor of the same generation and with the same versions, results should be bit-identical. Elsewhere rounding differs
@@ -12,23 +12,24 @@ import hashlib
 import math
 import zipfile
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 
 import pandas as pd
 import scipy
 
 from unlocked._utils.atomic import atomically
-from unlocked._utils.units import plural
+from unlocked._utils.console import say
+from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis.inference import FEWEST, summarise
-from unlocked.errors import DataError
+from unlocked.errors import DataError, SettingError
 from unlocked.papers.run import Run
-from unlocked.planning import migrations
+from unlocked.planning import _shipped, migrations
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
-from unlocked.store import archive, integrity
-from unlocked.store.migrations import _build_recorded_run
-from unlocked.store.record import Record, load_readable, to_frames
+from unlocked.store import _travel, _unfinished, archive
+from unlocked.store.record import Record, load_readable, load_unfinished, to_frames
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
 MEASURED_TIME = ("seconds", "bytes")  # prefixes of metrics that measure the machine
@@ -72,65 +73,124 @@ def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
         **{name: frames.column("hardware").str.get(name) for name in ("processor", "generation")},
         **{name: frames.column("versions").str.get(name) for name in ("python", "torch")},
     )
+    frames = frames.assign(generation=frames.column("generation").where([*map(_is_repeatable, records)]))
     columns = {name: frames.column(RENAMED.get(name, name)) for name in COLUMNS}
     return pd.DataFrame(columns).fillna({"data": "none"}).rename_axis("run").reset_index()
 
 
-def write(sources: Sources, path: Path) -> Path:
+def _is_repeatable(one: Record) -> bool:
+    """Return whether a machine like the last one gives a run's bits: all its legs were alike and exact."""
+    legs = one.summary["provenance"].get("legs", ())
+    machines = {((leg["hardware"] or {}).get("generation"), leg["device"], leg["threads"]) for leg in legs}
+    return len(machines) <= 1 and not any(leg["from_small_state"] for leg in legs)
+
+
+def write(sources: Sources, path: Path, small: bool = False) -> Path:
     """Write the table of runs, and a zip file with their records beside it.
 
     If `path` is the usual place of the scale's table, rows and records of the existing files are kept for planned runs
-    that are not recorded here. This merges results that were computed on several disks. Elsewhere, all records of
-    the scale are written, also those that the plan lacks.
+    that are not recorded here, and unfinished runs have only their histories. Elsewhere, all runs of the scale are
+    written, also those that the plan lacks, with their checkpoints and weights; with `small`, in half precision and
+    without the optimiser's momentum.
     """
     path, packed_path = _name_files(path)
-    usual = path == sources.figures / sources.plan.scale.name / "runs.csv"
-    folders = {*(sources.results / sources.plan.scale.name).glob("*/*")} - {one.folder for one in sources.records}
-    others = (one for one in load_readable([] if usual else sorted(folders)) if one.run.id == one.run_id)
-    records = {one.run_id: one for one in (*sources.records, *others)}
-    own = _tabulate([*records.values()], sources.plan)
-    there = sources.table_of_runs if usual else path
-    if own.empty and there.is_file():
-        raise DataError(f"{there}: stays as it is, because no run of this scale is recorded in {sources.results}")
+    if path.resolve() != (sources.figures / sources.plan.scale.name / "runs.csv").resolve():
+        rows = _pack_to_travel(sources, path, packed_path, small)
+    elif small:
+        raise SettingError("--small", True, "is for checkpoints and weights, which need a file of their own: add --out")
+    else:
+        rows = _extend_table(sources, path)
+    return atomically(path, lambda whole: rows.to_csv(whole, index=False, lineterminator="\n"))
+
+
+def _refuse_emptying(path: Path, sources: Sources) -> None:
+    if path.is_file():
+        raise DataError(f"{path}: stays as it is, because no run of this scale is recorded in {sources.results}")
+
+
+def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool) -> pd.DataFrame:
+    """Pack all runs of the scale that are in the results, and return their table."""
+    scale = sources.results / sources.plan.scale.name
+    folders = {*scale.glob("*/*")} - {one.folder for one in sources.records}
+    others = (one for one in load_readable(sorted(folders)) if one.run.id == one.run_id)
+    finished = {one.run_id: one for one in (*sources.records, *others)}
+    begun = []
+    for folder in sorted({file.parent.with_suffix("") for file in scale.glob("*/*/checkpoint-*.pt")}):
+        if folder.name in finished and folder.name not in sources.catalogue.unfinished:
+            continue
+        run = sources.plan.possible_runs.get(folder.name)
+        saved = sources.catalogue.find_checkpoint(folder.name) or next(iter(_unfinished.list_saved(folder)), None)
+        if saved and (run or saved.settings):
+            begun.append((load_unfinished(saved, run), saved))
+            finished.pop(folder.name, None)
+        else:
+            say(f"{folder.name} is not packed: its checkpoint is damaged, or needs the --set of its training")
+    if not (finished or begun):
+        _refuse_emptying(table if table.exists() else path, sources)
+    _travel.pack_runs(finished.values(), begun, path, small)
+    if begun:
+        size = human_bytes(path.stat().st_size)
+        say(f"{path} ({size}) has {plural(len(begun), 'unfinished run')} and {len(finished)} finished")
+    return _tabulate([*finished.values(), *(one for one, _ in begun)], sources.plan)
+
+
+def _extend_table(sources: Sources, path: Path) -> pd.DataFrame:
+    """Add the runs here to those that are packed with the scale's figures, and return the table of all."""
+    if not (sources.records or sources.catalogue.begun):
+        _refuse_emptying(sources.table_of_runs, sources)
+    records = [*sources.records, *sources.load_unfinished(sources.plan.runs)]
+    rows = _tabulate(records, sources.plan)
     whole = dataclasses.replace(sources, plan=Plan(sources.plan.scale.name)) if sources.plan.overrides else sources
-    places = {name: place for place, name in enumerate({**whole.plan.runs, **sources.plan.runs, **records})}
-    if usual and there.is_file():
-        earlier = read_runs(there).reset_index()
-        earlier = earlier[earlier["run"].isin(places) & ~earlier["run"].isin(own["run"])]
+    places = {name: place for place, name in enumerate({**whole.plan.runs, **sources.plan.runs})}
+    if tables := _shipped.list_tables(sources.figures, sources.plan.scale):
+        earlier = pd.concat(map(read_runs, tables)).sort_values(
+            "status", key=lambda own: own != UNFINISHED, kind="stable"
+        )
+        earlier = earlier.reset_index().drop_duplicates("run", keep="last")
+        earlier = earlier[earlier["run"].isin(places) & ~earlier["run"].isin(rows["run"])]
         readers = [whole.plan.items_of(name) or sources.plan.items_of(name) for name in earlier["run"]]
         earlier["items"] = [*map(" ".join, readers)]
-        own = pd.concat([own, earlier]) if len(earlier) else own
-        packed = _read_packed(sources.shipped_runs, sources.results, places)
-        records = {one.run_id: one for one in (*packed, *whole.records)} | records
-    archive.pack(sorted(records.values(), key=lambda one: places[one.run_id]), packed_path)
-    own = own.sort_values("run", key=lambda names: names.map(places))
-    return atomically(path, lambda whole: own.to_csv(whole, index=False, lineterminator="\n"))
+        rows = pd.concat([rows, earlier]) if len(earlier) else rows
+        records = [*whole.records, *records]
+    packed = [one for pack in sources.packs for one in archive.read_as_trained(pack, sources.results, places)]
+    before = {one.run_id: one for one in sorted(packed, key=lambda one: not one.unfinished)}
+    after = sorted((before | {one.run_id: one for one in records}).values(), key=lambda one: places[one.run_id])
+    packs = _shipped.list_packs(path)
+    if len(packs) <= (0 if _shipped.is_shipped(sources.figures, sources.plan.scale) else 1):
+        archive.pack(after, path.with_suffix(".zip"))
+    elif new := [one for one in after if not _is_same(one, before.get(one.run_id))]:  # git would keep every version
+        number = int(packs[-1].stem.partition("-")[2] or 1) + 1
+        archive.pack(new, path.with_name(f"{path.stem}-{number:03}.zip"))
+    return rows.sort_values("run", key=lambda names: names.map(places))
 
 
-def _read_packed(path: Path, results: Path, only: Container[str] | None = None) -> Iterator[Record]:
-    """Yield the records in a file of `write`, with the device and threads of their training instead of the plan's."""
-    for line, history in archive.read(path, only) if path.is_file() else ():
-        run = _build_recorded_run(line["settings"], line["summary"], path)
-        yield Record(integrity.folder_of(results, run), run, history, line["summary"])
+def _is_same(one: Record, other: Record | None) -> bool:
+    return other is not None and all(
+        one.summary[key] == other.summary[key] for key in ("status", "metrics", "durations")
+    )
 
 
 def restore(sources: Sources, path: Path = SHIPPED) -> str:
-    """Create missing records of the shipped runs, or of those in another file that `write` has made.
+    """Create missing records of the shipped runs, or the runs in another file that `write` has made.
 
     Returns a message with their number.
     """
     names = [sources.shipped_runs] if path == SHIPPED else [_name_files(path)[1], path.with_suffix(".zip")]
-    path = next(filter(Path.is_file, names), names[0])
+    first = next(filter(Path.is_file, names), names[0])
     plan = sources.plan
-    if not path.is_file():
-        raise DataError(f"{path}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
-    packed = {one.run_id: one.run for one in _read_packed(path, sources.results)}
-    made = archive.restore_records(path, sources.results, packed)
-    others = sum(name not in plan.possible_runs for name in made)
-    apart = f"; tables show {others} of them only with the --scale, --set and --runtime of their training" * bool(
-        others
-    )
-    return f"{plural(len(made), 'run')} of {path} restored in {sources.results}{apart}"
+    if not first.is_file():
+        raise DataError(f"{first}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
+    outcomes: dict[str, str] = {}
+    for pack in reversed(sources.packs if path == SHIPPED else [first]):
+        outcomes = _travel.restore_runs(pack, sources.results) | outcomes
+    made = [name for name, outcome in outcomes.items() if outcome in (_travel.RESTORED, _travel.CONTINUABLE)]
+    parts = [f"{plural(len(made), 'run')} of {first} restored in {sources.results}"]
+    parts += [
+        f"{count} {words}" for words, count in Counter(outcomes.values()).items() if words not in ("", _travel.RESTORED)
+    ]
+    if others := sum(name not in plan.possible_runs for name in made):
+        parts.append(f"tables show {others} of them only with the --scale, --set and --runtime of their training")
+    return "; ".join(parts)
 
 
 def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> str:
@@ -145,6 +205,7 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
     has another id.
     """
     known = read_runs(_name_files(path)[0]).rename(index={one.folder.name: one.run_id for one in records})
+    known = known[known["status"] != UNFINISHED]
     now = runs[runs["run"].isin(known.index)].set_index("run")
     if now.empty:
         raise DataError(f"{path}: none of the runs here is in it; to train one: unlocked train --runs ID --results DIR")

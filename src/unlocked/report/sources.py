@@ -10,7 +10,7 @@ import hashlib
 import io
 import json
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -26,6 +26,7 @@ from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
@@ -150,19 +151,63 @@ class Sources:
     figures: Path
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "plan", self.plan.including(self.catalogue.recorded.union(self.catalogue.packed)))
+        object.__setattr__(self, "plan", self.plan.including(self.catalogue.known))
 
     @cached_property
     def catalogue(self) -> Catalogue:
         return Catalogue(self.plan, self.results, self.figures)
 
     def found(self, path: str | Path) -> Path:
-        """Return the path of a file in the folder of figures or, if none was built there, of the shipped one."""
-        return _shipped.find_file(self.figures, path)
+        """Return the path of a file in the folder of figures or, if none was built there, of the shipped one.
+
+        A newer one among the results comes first: calls that train single cells leave the shipped files alone.
+        """
+        own = self.results / _shipped.OWN
+        usual = _shipped.find_file(paths.writable_path(FIGURES) if self.figures == own else self.figures, path)
+        is_newer = (own / path).is_file() and (
+            not usual.exists() or (own / path).stat().st_mtime >= usual.stat().st_mtime
+        )
+        return own / path if is_newer else usual
 
     @cached_property
     def records(self) -> list[record.Record]:  # finished runs, in the order of the plan
-        return load_existing_records(self.plan.runs, self.plan, self.results)
+        return load_existing_records(self._drop_unfinished(self.plan.runs), self.plan, self.results)
+
+    def _drop_unfinished(self, names: Iterable[str]) -> list[str]:
+        """Leave out unfinished runs, which may still have the record of an earlier training."""
+        return [name for name in names if name not in self.catalogue.unfinished]
+
+    def load_unfinished(self, names: Iterable[str]) -> list[record.Record]:
+        """Return those of the runs that are unfinished, with their histories so far.
+
+        A packed one has a folder for each state, so that its W&B run never passes for that of another.
+        """
+        found = []
+        for name in filter(self.catalogue.unfinished.__contains__, names):
+            run = self.plan.possible_runs[name]
+            entry = self.catalogue.look_up(name)
+            if (saved := self.catalogue.find_checkpoint(name)) and saved.path == entry.place:
+                found.append(record.load_unfinished(saved, run))
+            elif packed := [one for one in self._read_packs({name: run}) if one.unfinished]:
+                furthest = max(packed, key=lambda one: one.summary["counts"]["gradients"])
+                found.append(
+                    replace(furthest, folder=self.results / run.scale / UNFINISHED / f"{name}-{entry.gradients}")
+                )
+        return found
+
+    @property
+    def packs(self) -> list[Path]:
+        """The files with the records of the tables of runs, see `store.archive`. The later one counts."""
+        tables = dict.fromkeys([*_shipped.list_tables(self.figures, self.plan.scale), self.table_of_runs])
+        return [path for table in tables for path in _shipped.list_packs(table)]
+
+    def _read_packs(self, wanted: Mapping[str, Run]) -> list[record.Record]:
+        return [one for path in self.packs for one in archive.read_records(path, self.results, wanted)]
+
+    def _load_packed(self, wanted: Mapping[str, Run]) -> dict[str, record.Record]:
+        """Return those of the runs that were packed as finished ones."""
+        wanted = {name: wanted[name] for name in self._drop_unfinished(wanted)}
+        return {one.run_id: one for one in self._read_packs(wanted) if not one.unfinished}
 
     @cached_property
     def frames(self) -> Frames:
@@ -181,8 +226,12 @@ class Sources:
 
     @cached_property
     def shipped_table(self) -> pd.DataFrame:
-        """The table of runs, in the format of `read_stored_runs`."""
-        return read_stored_runs(self.table_of_runs)
+        """The finished runs in the tables of runs, in the format of `read_stored_runs`."""
+        if not (tables := _shipped.list_tables(self.figures, self.plan.scale)):
+            return pd.DataFrame()
+        rows = pd.concat(map(read_stored_runs, tables))
+        rows = rows[(rows["status"] != UNFINISHED) & ~rows.index.isin(self.catalogue.unfinished)]
+        return rows[~rows.index.duplicated(keep="last")]
 
     def runs_of(self, item: Item) -> pd.DataFrame:
         """Return an item's runs, recorded here or in the table of runs; without any, those that the table gives it."""
@@ -192,15 +241,19 @@ class Sources:
 
     def _load_records(self, names: Sequence[str]) -> list[record.Record]:
         """Return those of the runs, in their order, that are recorded here or were shipped with their histories."""
+        names = self._drop_unfinished(names)
         found = {one.run_id: one for one in load_existing_records(names, self.plan, self.results)}
         missing = {name: self.plan.possible_runs[name] for name in names if name not in found}
-        found |= {one.run_id: one for one in archive.read_records(self.shipped_runs, self.results, missing)}
+        found |= self._load_packed(missing)
         return [found[name] for name in names if name in found]
 
-    def _gather(self, names: Sequence[str], only_histories: bool = True) -> tuple[Frames, pd.Series]:
+    def _gather(
+        self, names: Sequence[str], only_histories: bool = True, with_unfinished: bool = False
+    ) -> tuple[Frames, pd.Series]:
         """Return what is known of some runs, and those that were left out of it by `find_other_copies`."""
         records = self._load_records(names)
-        frames = record.to_frames(records)
+        begun = [one for one in self.load_unfinished(names if with_unfinished else ()) if one.history["step"].any()]
+        frames = record.to_frames([*records, *begun])
         if not only_histories and (rest := [name for name in names if name not in frames.runs.index]):
             rows = self._with_settings(self.shipped_table.filter(rest, axis="index"))
             runs = pd.concat([part for part in (frames.runs, rows) if len(part)] or [frames.runs])
@@ -208,6 +261,7 @@ class Sources:
         if (mixed := name_copies(frames.runs)).empty:
             return frames, mixed
         groups = pd.Series({name: self.plan.possible_runs[name].group for name in mixed.index})
+        groups.update(pd.Series({one.run_id: one.run_id for one in begun}, dtype=groups.dtype))  # they are in no mean
         others = find_other_copies(frames.runs, groups, {one.run_id for one in records if one.folder.is_dir()})
         return frames.where(~frames.runs.index.isin(others.index)), others
 
@@ -242,13 +296,13 @@ class Sources:
 
     @property
     def shipped_runs(self) -> Path:
-        """Path of the file with all records of the scale, see `store.archive`."""
+        """Path of the first of the `packs` beside the table of runs."""
         return self.table_of_runs.with_suffix(".zip")
 
     @cached_property
     def finished(self) -> list[record.Record]:
         """The plan's finished runs with their histories, from records here or else from shipped ones."""
-        return [*self.records, *archive.read_records(self.shipped_runs, self.results, self.planned_but(self.records))]
+        return [*self.records, *self._load_packed(self.planned_but(self.records)).values()]
 
     @cached_property
     def retrained(self) -> dict[str, record.Record]:
@@ -265,11 +319,11 @@ class Sources:
 
     @cached_property
     def mirrored(self) -> dict[str, record.Record]:
-        """All runs that W&B shows, by id: finished ones, retrained ones, and the rest of the table of runs.
+        """All runs that W&B shows, by id: finished, retrained and unfinished ones, and the rest of the table of runs.
 
         The last have an empty history, and a summary with only status, final values and commit.
         """
-        known = {one.run_id: one for one in self.finished} | self.retrained
+        known = {one.run_id: one for one in (*self.finished, *self.load_unfinished(self.plan.runs))} | self.retrained
         rest = self.planned_but(known.values())
         folder = self.results / self.plan.scale.name / "final_values"
         empty = pd.DataFrame(columns=list(record.HISTORY))

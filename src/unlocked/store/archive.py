@@ -1,8 +1,8 @@
-"""Packs all records of a scale into one small file, which is shipped with the scale's figures.
+"""Packs records into one small file, as they are shipped with a scale's figures.
 
 The file `runs.zip`, next to `runs.csv`, contains `runs.jsonl` (settings and summary, one run per line) and
-`histories.parquet` (the histories of all runs). This is enough to draw every figure again. To continue a scale on
-another disk, `restore_records` restores the records as training would have written them.
+`histories.parquet` (the histories of all runs). This is enough to draw every figure again. Runs that are shipped later
+are in `runs-002.zip` and so on, where they replace earlier versions of themselves.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ from unlocked.errors import DataError, named
 from unlocked.papers.run import Run, Runtime
 from unlocked.store import integrity, record
 from unlocked.store.integrity import unseal_summary
-from unlocked.store.migrations import _build_recorded_run
+from unlocked.store.migrations import build_recorded_run
 from unlocked.store.record import HISTORY, Record
 from unlocked.vision.data import DATASETS
 
-FORMAT = 1  # version of the file format, stored in the first line of `runs.jsonl`
+FORMAT = 2  # version of the file format, in the first line of `runs.jsonl`; since 2, runs can be unfinished
 SETTINGS = "runs.jsonl"
 HISTORIES = "histories.parquet"
-PERSONAL = ("data_root", "wandb_entity", "wandb_project")  # runtime settings that would be wrong for anyone else
+PERSONAL = ("data_root", "wandb_entity", "wandb_project", "until")  # runtime settings that would be wrong for others
 
 
 def portable_settings(run: Run) -> dict[str, Any]:
@@ -83,17 +83,18 @@ def pack(records: Iterable[Record], path: Path) -> Path:
     return atomically(path, write)
 
 
-@functools.lru_cache(maxsize=2)
-def _unpack(content: bytes) -> tuple[dict[str, str], pd.DataFrame, Mapping[Any, Any]]:
+@functools.lru_cache(maxsize=64)
+def _unpack(path: Path, *_checksums: int) -> tuple[dict[str, str], pd.DataFrame, Mapping[Any, Any]]:
     """Return each run's line of JSON by id, the histories of all runs, and each run's rows in them.
 
     Cached, because every table and figure of a scale reads the same file.
     """
-    with zipfile.ZipFile(io.BytesIO(content)) as archive:
-        head, *lines = archive.read(SETTINGS).decode().splitlines()
-        if (version := json.loads(head)["format"]) > FORMAT:
-            raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
-        table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
+    with zipfile.ZipFile(path) as archive:
+        settings, histories = map(archive.read, (SETTINGS, HISTORIES))
+    head, *lines = settings.decode().splitlines()
+    if (version := json.loads(head)["format"]) > FORMAT:
+        raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
+    table = pd.read_parquet(io.BytesIO(histories))
     by_id = {json.loads(line)["summary"]["run_id"]: line for line in lines}
     return by_id, table.drop(columns="run").astype(HISTORY), table.groupby("run", observed=True).indices
 
@@ -104,12 +105,15 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
     Raises `DataError` if the file cannot be read.
     """
     try:
-        lines, histories, rows = _unpack(path.read_bytes())
+        with zipfile.ZipFile(path) as archive:
+            lines, histories, rows = _unpack(
+                path.absolute(), *(archive.getinfo(name).CRC for name in (SETTINGS, HISTORIES))
+            )
     except Exception as error:  # a damaged file can raise anything
         raise DataError(f"{path}: cannot be read ({named(error)})") from None
     for name, line in lines.items():
         if only is None or name in only:
-            yield json.loads(line), histories.take(rows[name])
+            yield json.loads(line), histories.take(rows.get(name, []))
 
 
 def list_ids(path: Path) -> set[str]:
@@ -128,16 +132,21 @@ def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterat
         yield Record(integrity.folder_of(results, run), run, history, line["summary"])
 
 
+def read_as_trained(path: Path, results: Path, only: Container[str] | None = None) -> Iterator[Record]:
+    """Yield the records in a file, with the device and threads of their training instead of the plan's."""
+    for line, history in read(path, only):
+        run = build_recorded_run(line["settings"], line["summary"], path)
+        yield Record(integrity.folder_of(results, run), run, history, unseal_summary(line["summary"]))
+
+
 def restore_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
-    """Restore the records of the `wanted` runs that are in the file but not in `results`. Returns their ids."""
+    """Restore the finished `wanted` runs that are in the file but not in `results`. Returns their ids."""
     missing = {
         name: folder for name, run in wanted.items() if not (folder := integrity.folder_of(results, run)).exists()
     }
     if not missing or not path.is_file():
         return []
-    made = []
-    for line, history in read(path, missing):
-        summary = unseal_summary(line["summary"])
-        record.write(missing[summary["run_id"]], _build_recorded_run(line["settings"], summary, path), history, summary)
-        made.append(summary["run_id"])
-    return made
+    finished = [one for one in read_as_trained(path, results, missing) if not one.unfinished]
+    for one in finished:
+        record.write(missing[one.run_id], one.run, one.history, one.summary)
+    return [one.run_id for one in finished]

@@ -7,6 +7,7 @@ at every start of the workflow, so it must not import torch or pandas.
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import hashlib
 import itertools
@@ -23,6 +24,7 @@ from unlocked.planning.migrations import RECORD_FORMAT, NewerFormatError, check_
 from unlocked.store import migrations
 
 FILES = ("config.yaml", "history.parquet")  # files of a record, besides its summary
+WEIGHTS = "model.safetensors"  # optional file of a record, which may be deleted
 COUNTS_FOR = "counts_for"  # optional file in a record's folder, written by `override_validity`
 NAME_BYTES = 255  # longest file name in common file systems
 PATH_BYTES = 3500  # longest path of a results folder; systems allow 4096 bytes, the rest is for the files in it
@@ -47,7 +49,8 @@ def hash_summary(summary: dict[str, Any]) -> str:
 
 def seal_summary(summary: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Return a summary with three entries added: its format, the digests of the files in `folder`, and its own."""
-    summary = summary | {"format": RECORD_FORMAT, "files": {name: hash_file(folder / name) for name in FILES}}
+    names = (*FILES, WEIGHTS) if (folder / WEIGHTS).is_file() else FILES
+    summary = summary | {"format": RECORD_FORMAT, "files": {name: hash_file(folder / name) for name in names}}
     return summary | {"digest": hash_summary(summary)}
 
 
@@ -127,6 +130,9 @@ def flush(*paths: Path) -> None:
         descriptor = os.open(path, os.O_RDONLY)
         try:
             os.fsync(descriptor)
+        except OSError as error:
+            if error.errno not in (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS):  # of mounted drives
+                raise
         finally:
             os.close(descriptor)
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from unlocked.errors import DataError, SettingError
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import RemovedSettingError, check_format
 from unlocked.settings import setting
 
@@ -49,7 +50,7 @@ class UnsupportedRun(Run):
         return {key: value for key, value in self.stored.items() if key != "runtime"}
 
 
-def _build_recorded_run(settings: Mapping[str, Any], summary: Mapping[str, Any], where: Path) -> Run:
+def build_recorded_run(settings: Mapping[str, Any], summary: Mapping[str, Any], where: Path) -> Run:
     """Return the run of stored settings. If it needs a plugin that is not loaded, it only holds these settings."""
     try:
         return config.build_stored_run(settings, {}, where)[0]
@@ -135,7 +136,7 @@ def read_run(folder: Path) -> Run:
     If this version no longer supports such runs, the result is an `UnsupportedRun` with the stored settings.
     """
     summary = read_stored_summary(folder) if (folder / "summary.json").is_file() else {"provenance": {}}
-    return _build_recorded_run(config.read_yaml(folder / "config.yaml"), summary, folder)
+    return build_recorded_run(config.read_yaml(folder / "config.yaml"), summary, folder)
 
 
 def read_summary(folder: Path) -> dict[str, Any]:
@@ -157,7 +158,43 @@ def read_record(folder: Path) -> tuple[Run, pd.DataFrame, dict[str, Any]]:
 
 def upgrade_checkpoint(stored: Mapping[str, Any], where: Path, images: str) -> dict[str, Any]:
     """Return a checkpoint in today's format. One without a checksum of its data is taken to be of these `images`."""
-    return {"images": images, "pieces": None, **check_format(stored, where)}
+    state = {
+        "images": images,
+        "pieces": None,
+        "commit": None,
+        "settings": None,
+        "latest": [],
+        **check_format(stored, where),
+    }
+    return state if "summary" in state else state | {"summary": _summarise_checkpoint(state, where.parent.stem)}
+
+
+def _summarise_checkpoint(state: Mapping[str, Any], name: str) -> dict[str, Any]:
+    """Return the summary that checkpoints of earlier releases lack, as of their last evaluation."""
+    settings, _, code = state["identity"].partition(" ")
+    gradients = max((row["step"] for row in state["rows"]), default=0)
+    leg = {"steps": [0, gradients], "commit": state["commit"], "from_small_state": False}
+    return {
+        "run_id": name,
+        "config_hash": settings,
+        "status": UNFINISHED,
+        "metrics": {},
+        "counts": {"gradients": gradients},
+        "durations": {"wall_seconds": state["seconds"]},
+        "peak_memory_mb": 0,
+        "provenance": {
+            "commit": state["commit"],
+            "dirty": False,
+            "versions": {},
+            "hardware": {},
+            "threads": 1,
+            "seed": int(name.split("-")[-2].removeprefix("s")),
+            "code": code,
+            "pieces": state["pieces"] or {},
+            "data": {"name": "unknown", "source": "unknown", "checksum": state["images"] or "none"},
+            "legs": [leg | dict.fromkeys(("hardware", "device", "threads", "cpu_seconds"))],
+        },
+    }
 
 
 def upgrade_table(rows: pd.DataFrame, where: Path, **missing: Any) -> pd.DataFrame:

@@ -42,6 +42,13 @@ def git_describe() -> str:
     return f"{commit}-dirty" if changes else commit
 
 
+def name_device(device: str) -> str:
+    """Return `cpu`, or the model of a GPU. Not run on a GPU."""
+    import torch
+
+    return str(torch.cuda.get_device_name(device)) if device.startswith("cuda") else device
+
+
 def processor_name() -> str:
     return read_cpuinfo().get("model name") or platform.processor() or platform.machine()
 

@@ -28,9 +28,10 @@ from unlocked.errors import DataError
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
 from unlocked.planning import config
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError, check_format
 from unlocked.settings import flatten
-from unlocked.store import integrity, migrations
+from unlocked.store import _unfinished, integrity, migrations
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 HISTORY = {
@@ -46,7 +47,7 @@ HISTORY = {
 
 @dataclass(frozen=True)
 class Record:
-    """The record of a finished run."""
+    """The record of a run. That of an unfinished one has its history so far, and no final metrics."""
 
     folder: Path
     run: Run
@@ -67,6 +68,13 @@ class Record:
     def diverged(self) -> bool:
         """Whether the loss became nan or infinite."""
         return bool(self.summary["status"] == "diverged")
+
+    @property
+    def unfinished(self) -> str:
+        """How far an unfinished run has come, e.g. `epoch 12 of 100`; empty for a finished one."""
+        if self.summary["status"] != UNFINISHED:
+            return ""
+        return _unfinished.describe_progress(self.run, self.summary["counts"]["gradients"])
 
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""
@@ -91,6 +99,7 @@ class Record:
             "runtime.device": self.run.device,
             "status": summary["status"],
             "diverged": self.diverged,
+            **({UNFINISHED: self.unfinished} if self.unfinished else {}),
             **{name: math.nan if value is None else value for name, value in summary["metrics"].items()},
             **{f"counts.{name}": count for name, count in summary["counts"].items()},
             "wall_seconds": summary["durations"]["wall_seconds"],
@@ -115,7 +124,7 @@ def to_frames(records: Iterable[Record]) -> Frames:
 
 def partial_folder(folder: Path) -> Path:
     """Return the folder that holds a run's files during training."""
-    return folder.with_name(folder.name + ".partial")
+    return folder.with_name(folder.name + _unfinished.PARTIAL)
 
 
 def summary_backup_path(folder: Path) -> Path:
@@ -170,8 +179,10 @@ def finish_replacing(folder: Path) -> None:
         if integrity.find_damage(folder) is None:
             say(f"{folder.name}: its summary was missing and has been restored; to train the run again, use --forcerun")
     if (working / "summary.json").is_file() and integrity.find_damage(working) is None:
-        for path in working.glob("checkpoint*"):  # a finished run does not need them
+        for path in (*working.glob("checkpoint*"), *working.glob("progress-*")):  # a finished run does not need them
             path.unlink()
+        for path in folder.glob("damaged-checkpoint*"):
+            path.replace(working / path.name)
         if folder.exists():
             (folder / "summary.json").unlink(missing_ok=True)  # first: without it, the folder is no record
             shutil.rmtree(folder)
@@ -195,6 +206,13 @@ def load(folder: str | Path) -> Record:
         reason = " ".join(str(getattr(error, "message", error)).split())
         raise DataError(f"record {folder} is damaged ({reason}): train the run again to replace it") from None
     return Record(folder, run, history, summary)
+
+
+def load_unfinished(saved: _unfinished.Saved, run: Run | None = None) -> Record:
+    """Return what a checkpoint has of its run's record. `run` is needed for checkpoints of earlier releases."""
+    run = run or migrations.build_recorded_run(saved.settings or {}, saved.summary, saved.path)
+    history = pd.DataFrame(saved.read_rows(), columns=list(HISTORY)).astype(HISTORY)
+    return Record(saved.path.parent.with_suffix(""), run, history, saved.summary)
 
 
 def is_record(folder: Path) -> bool:

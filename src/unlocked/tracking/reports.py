@@ -26,6 +26,7 @@ from unlocked.items._copies import note_copies
 from unlocked.items.output import write_text
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import CLAIMS, Item
 from unlocked.report.sources import Sources, show
 from unlocked.store.record import Record
@@ -35,6 +36,7 @@ X_AXIS = {"over_epochs": "epoch", "over_time": "virtual_time", "over_log_time": 
 LOGARITHMIC = ("loss", "distance", "error", "norm")  # metrics with these words in their names get a logarithmic axis
 FIRST = 5  # number of panels in the saved view
 NOT_DIVERGED = "SummaryMetric('status') != 'diverged'"  # filter: as in figures, diverged runs count in no mean
+_FINISHED = f"SummaryMetric('status') != '{UNFINISHED}'"
 NOWHERE = {"entity": "", "project": ""}  # destination of definitions that are not uploaded
 
 
@@ -68,7 +70,7 @@ def grouping(item: Item, sources: Sources) -> tuple[list[str], int]:
 def runs_of(item: Item, sources: Sources, *, diverged: bool = False) -> list[Record]:
     """Return the runs that an item's panels show, or those that they leave out because they `diverged`."""
     known = (sources.mirrored[name] for name in item.runs if name in sources.mirrored)
-    return [one for one in known if one.diverged == diverged]
+    return [one for one in known if one.diverged == diverged and not one.unfinished]
 
 
 def logged(runs: Iterable[Record]) -> set[str]:
@@ -132,11 +134,27 @@ def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
     runs = reports.Runset(
         **to,
         name=item.name,
-        filters=tagged(f"item:{item.name}", f"scale:{sources.plan.scale.name}") + f" and {NOT_DIVERGED}",
+        filters=tagged(f"item:{item.name}", f"scale:{sources.plan.scale.name}")
+        + f" and {_FINISHED} and {NOT_DIVERGED}",
         order=[reports.OrderBy("Name", ascending=True)],
         groupby=[f"config.{key}" for key in keys],
     )
     return reports.PanelGrid(runsets=[runs], panels=panels(item, sources, groups))
+
+
+def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
+    """Return a line and panels with the curves of an item's unfinished runs, one by one; nothing without any."""
+    runs = [one for one in map(sources.mirrored.get, item.runs) if one and one.unfinished]
+    if not runs:
+        return []
+    reports = library()
+    filters = f"{tagged(f'scale:{sources.plan.scale.name}')} and Metric('Name') in {[one.run_id for one in runs]}"
+    plotted = dict.fromkeys(metric for own in item.config.panels.values() for metric in own)
+    drawn = [panel("over_epochs", metric, place, len(runs)) for place, metric in enumerate(plotted)]
+    return [
+        reports.P(f"Unfinished: {'; '.join(f'{one.run_id}, {one.unfinished}' for one in runs)}."),
+        reports.PanelGrid(runsets=[reports.Runset(**to, name=UNFINISHED, filters=filters)], panels=drawn),
+    ]
 
 
 def caveats(item: Item, sources: Sources) -> list[str]:
@@ -167,6 +185,7 @@ def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     blocks = [reports.H2(shown["title"]), seen, reports.P(shown["caption"])]
     if runs_of(item, sources) and (grid := curves(item, sources, to)).panels:
         blocks += [grid, *map(reports.P, caveats(item, sources))]
+    blocks += _show_unfinished(item, sources, to)
     return [*blocks, reports.MarkdownBlock(text=f"Rebuild: `{shown['command']}`")]
 
 
@@ -208,14 +227,14 @@ def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any
 
 
 def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[str], to: dict[str, str]) -> Any:
-    """Return a saved view with the panels `drawn`, of the runs that have curves, did not diverge and pass `filters`.
+    """Return a saved view with the panels `drawn`, of the runs that have curves, are completed and pass `filters`.
 
     Runs are grouped `by` these columns. W&B finds the view again by its `key`.
     """
     import wandb_workspaces.workspaces as workspaces
 
     runs = workspaces.RunsetSettings(
-        filters=f"{filters} and Tags() not in ['{logger.NO_HISTORY}'] and {NOT_DIVERGED}",
+        filters=f"{filters} and Tags() not in ['{logger.NO_HISTORY}'] and {_FINISHED} and {NOT_DIVERGED}",
         groupby=[*map(workspaces.Metric, by)],
     )
     section = workspaces.Section(name="Mean and range over seeds", panels=drawn, is_open=True, pinned=True)
@@ -250,7 +269,7 @@ def views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
 
 
 def has_curves(sources: Sources) -> bool:
-    return bool(sources.finished or sources.retrained)
+    return bool(sources.finished or sources.retrained or sources.catalogue.unfinished)
 
 
 def write(sources: Sources) -> list[Path]:

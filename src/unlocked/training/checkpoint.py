@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from operator import index
 from pathlib import Path
 from typing import Any
@@ -11,12 +14,14 @@ import torch
 
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.errors import Interrupted, named
+from unlocked.errors import Interrupted, MachineError, named
 from unlocked.fingerprint import history
 from unlocked.papers.base import Training
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError
-from unlocked.store import integrity, migrations, provenance, record
-from unlocked.training.recorder import Recorder
+from unlocked.store import _small, _unfinished, archive, integrity, migrations, provenance, record
+from unlocked.store._unfinished import checkpoint_name as checkpoint_name
+from unlocked.training.recorder import Recorder, to_rows
 
 
 class UnusableCheckpoint(Exception):
@@ -42,47 +47,53 @@ class Checkpoint:
         self.identity = f"{recorder.run.hash} {recorder.code}"
         self.saved = time.monotonic()
 
-    def resume(self) -> tuple[int, int]:
-        """Restore the newest usable checkpoint and return its position: (span, steps done in this span).
+    @property
+    def age(self) -> float:
+        """Seconds since the last checkpoint, or since the start."""
+        return time.monotonic() - self.saved
 
-        Returns (0, 0) if there is none. Checkpoints made with other code or images are skipped. Damaged files are
+    def resume(self) -> tuple[int, int]:
+        """Restore the furthest usable checkpoint and return its position: (span, steps done in this span).
+
+        Returns (0, 0) if there is none. Checkpoints made with other code or images are kept apart. Damaged files are
         renamed and never loaded. If an intact file cannot be restored, it is renamed too, and `UnusableCheckpoint` is
         raised because the training may be partly restored.
         """
-        for path in sorted(self.folder.glob("checkpoint-*.pt"), key=lambda path: path.stat().st_mtime, reverse=True):
+        ranks = {saved.path: saved.rank for saved in _unfinished.list_saved(self.recorder.folder)}
+        paths = _unfinished.list_checkpoints(self.recorder.folder)
+        position = None
+        for path in sorted(paths, key=lambda path: ranks.get(path, (0, False)), reverse=True):
             if path.name != checkpoint_name(path):
                 integrity.set_aside(path, "its content is not what was written")
                 continue
-            try:
+            with _setting_aside(path):
                 stored = torch.load(path, map_location="cpu", weights_only=True)
                 state = migrations.upgrade_checkpoint(stored, path, self.images)
-                if self.is_compatible(state):
-                    return self.restore(state)
-                say(f"{self.recorder.run.id} starts from the beginning: {path} is from other code or other images")
-            except (
-                MemoryError,
-                OSError,
-                torch.OutOfMemoryError,
-                NewerFormatError,
-            ):  # not caused by the file
-                raise
-            except Exception as error:
-                integrity.set_aside(path, named(error))
-                raise UnusableCheckpoint from error
-        self.tell_of_0_1_0()
-        return 0, 0
+                if not self.is_compatible(state):
+                    saved = _unfinished.Saved(
+                        _unfinished.move_checkpoint(path, _unfinished.KEPT), None, state["summary"]
+                    )
+                    if position is None:
+                        say(_unfinished.explain_unused(saved, self.recorder.run, state["images"] != self.images))
+                elif position is None:
+                    position = self.restore(state)
+                    _unfinished.move_checkpoint(path, _unfinished.PARTIAL)
+        if position is None:
+            self.tell_of_0_1_0()
+        return position or (0, 0)
 
     def is_compatible(self, state: dict[str, Any]) -> bool:
         """Check whether this run can continue from a saved state.
 
-        Settings and images must be the same, and the code must produce identical results.
+        Settings and images must be the same, and the code must produce identical results unless `reuse` ignores it.
         """
         run = self.recorder.run
-        settings, _, code = state["identity"].partition(" ")
-        same_code = code == self.recorder.code or history.gives_same_results(
-            {"code": code, "pieces": state["pieces"]}, run
-        )
-        return settings == run.hash and state["images"] == self.images and same_code
+        is_same = state["identity"].partition(" ")[0] == run.hash and state["images"] == self.images
+        return is_same and (run.runtime.reuse != "same_code" or self._has_same_code(state))
+
+    def _has_same_code(self, state: dict[str, Any]) -> bool:
+        made = {"code": state["identity"].partition(" ")[2], "pieces": state["pieces"]}
+        return made["code"] == self.recorder.code or history.gives_same_results(made, self.recorder.run)
 
     def tell_of_0_1_0(self) -> None:
         """Print a line for each checkpoint of 0.1.0 that may belong to this run. Only version 0.1.0 can continue it."""
@@ -95,12 +106,19 @@ class Checkpoint:
 
         Raises `ValueError` if the training has no such position.
         """
+        state = migrations.upgrade_checkpoint(state, self.folder / "checkpoint", self.images)
         recorder = self.recorder
         span = index(state["span"])
         done = index(state["done"])
         if span not in range(self.training.spans) or done not in range(self.training.length(span) + 1):
             raise ValueError(f"there are no {done} steps of span {span}")
-        self.training.restore(state["training"])
+        is_small = state["summary"].get("small")
+        self.training.restore(_small.widen_state(state["training"]) if is_small else state["training"])
+        if not self._has_same_code(state):  # the record must not pass for one that today's code made alone
+            self.identity = state["identity"]
+            recorder.code = self.identity.partition(" ")[2]
+            recorder.pieces = state["pieces"] or {}
+        recorder.saved = state["summary"]
         recorder.rows = state["rows"]
         recorder.resumed = state["resumed"] + 1
         recorder.started -= state["seconds"]
@@ -115,30 +133,53 @@ class Checkpoint:
 
         `done` is the number of steps done in the span.
         """
-        recorder = self.recorder
         stop = self.recorder.stop and self.recorder.stop.requested
-        if stop or time.monotonic() - self.saved > 60 * recorder.run.runtime.checkpoint_minutes:
-            state = {
-                "format": FORMAT,
-                "identity": self.identity,
-                "pieces": recorder.run.pieces,
-                "commit": provenance.describe_process()["commit"],
-                "images": self.images,
-                "training": self.training.state(),
-                "span": span,
-                "done": done,
-                "rows": recorder.rows,
-                "seconds": recorder.seconds,
-                "resumed": recorder.resumed,
-            }
-            save_checkpoint(state, self.folder)
-            self.saved = time.monotonic()
+        if stop or self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
+            self.save(span, done)
         if stop:
             raise Interrupted(stop)
 
+    def save(self, span: int, done: int) -> None:
+        """Save a checkpoint, with what reports show of the run so far."""
+        recorder = self.recorder
+        glance = getattr(self.training, "glance", None)
+        recorder.saved = archive.portable_summary(recorder.summarise(UNFINISHED, {"gradients": recorder.gradients}))
+        state = {
+            "format": FORMAT,
+            "identity": self.identity,
+            "pieces": recorder.pieces,
+            "commit": provenance.describe_process()["commit"],
+            "images": self.images,
+            "training": self.training.state(),
+            "span": span,
+            "done": done,
+            "rows": recorder.rows,
+            "seconds": recorder.seconds,
+            "resumed": recorder.resumed,
+            "settings": archive.portable_settings(recorder.run),
+            "summary": recorder.saved,
+            "latest": to_rows(glance(recorder.gradients), recorder.seconds) if glance else [],
+        }
+        _unfinished.write_progress(save_checkpoint(state, self.folder), state)
+        self.saved = time.monotonic()
 
-def save_checkpoint(state: dict[str, Any], folder: Path) -> None:
-    """Write a checkpoint and then delete older ones. It gets its final name once its content is on disk."""
+
+@contextmanager
+def _setting_aside(path: Path) -> Iterator[None]:
+    """Rename a checkpoint and raise `UnusableCheckpoint` after an error that the file has caused."""
+    try:
+        yield
+    except (MemoryError, OSError, torch.OutOfMemoryError, NewerFormatError):
+        raise
+    except Exception as error:
+        if re.search("allocate memory|out of memory|bad_alloc|CUDA error", str(error)):  # torch's RuntimeError
+            raise MachineError(f"{path} stays as it is: run again with more free memory ({named(error)})") from None
+        integrity.set_aside(path, named(error))
+        raise UnusableCheckpoint from error
+
+
+def save_checkpoint(state: dict[str, Any], folder: Path) -> Path:
+    """Write a checkpoint, delete older ones, and return its path. It gets its name once its content is on disk."""
     new = folder / "checkpoint.new"
     older = list(folder.glob("checkpoint-*.pt"))
     new.open("wb").close()  # raises a specific error if the file cannot be written; torch.save does not
@@ -149,8 +190,5 @@ def save_checkpoint(state: dict[str, Any], folder: Path) -> None:
     for path in older:
         if path != whole:
             path.unlink(missing_ok=True)
-
-
-def checkpoint_name(path: Path) -> str:
-    """Return the name of a checkpoint file, which contains a digest of its content."""
-    return f"checkpoint-{integrity.hash_file(path)[:32]}.pt"
+            _unfinished.locate_progress(path).unlink(missing_ok=True)
+    return whole

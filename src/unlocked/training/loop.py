@@ -1,14 +1,19 @@
 """The training loop shared by all runs: it trains, evaluates, writes checkpoints and handles stops and divergence.
 
 A paper's `Training` object provides the steps and the measurements. Everything that can interrupt a run (a stop
-request, a kill, a loss that is nan or infinite) is handled here.
+request, a pause, a kill, a loss that is nan or infinite) is handled here.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from unlocked._utils.console import say
 from unlocked.papers.base import Training
+from unlocked.planning._shipped import UNFINISHED
+from unlocked.store._unfinished import CUT_SHORT
+from unlocked.store._weights import save_weights
+from unlocked.training._pause import GRACE, Overdue, Pause
 from unlocked.training.checkpoint import Checkpoint
 from unlocked.training.recorder import Recorder
 
@@ -19,29 +24,77 @@ STEPS_PER_CHECK = 16  # steps between checks of loss, clock and stop flag, becau
 
 
 def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> None:
-    """Train a run to the end, continuing from its checkpoint if there is one, and write its record.
+    """Train a run from its checkpoint, if there is one, and write its record; or pause it with a new checkpoint.
 
     Raises:
         Interrupted: The process was asked to stop. A checkpoint has been written.
-        Unusable: The checkpoint could not be restored. Call again with a new `Training` object.
+        UnusableCheckpoint: The checkpoint could not be restored. Call again with a new `Training` object.
     """
-    checkpoint = Checkpoint(training, recorder, data.checksum if data else "")
-    first, skip = checkpoint.resume()
-    steps = sum(map(training.length, range(first))) + skip
-    if not recorder.rows:
-        recorder.log(training.measure(0))
-    for span in range(first, training.spans):
-        for done, _ in enumerate(training.advance(span, skip), skip + 1):
-            steps += 1
-            if steps % STEPS_PER_CHECK == 0:
-                if not training.healthy():
+    recorder.data = data
+    loop = _Loop(training, recorder, Checkpoint(training, recorder, data.checksum if data else ""))
+    try:
+        status = loop.train()
+    except Overdue:
+        say(f"{recorder.run.id} {CUT_SHORT}, which the next call repeats")
+        status = UNFINISHED
+    if status == UNFINISHED:
+        recorder.pause()
+        return
+    if status == "completed" and data and recorder.run.get("runtime.keep_weights") and hasattr(training, "weights"):
+        save_weights(training.weights(), data, loop.checkpoint.folder)
+    recorder.finish(status, training.counts(), data, "the training loss is not finite" if status == "diverged" else "")
+
+
+class _Loop:
+    """A training and its position: the `span`, the steps `done` in it, and the `steps` of all spans."""
+
+    def __init__(self, training: Training, recorder: Recorder, checkpoint: Checkpoint) -> None:
+        self.training = training
+        self.recorder = recorder
+        self.checkpoint = checkpoint
+        self.pause = Pause(recorder.run, getattr(recorder.stop, "deadline", None))
+        self.span, self.done = checkpoint.resume()
+        self.steps = sum(map(training.length, range(self.span))) + self.done
+        recorder.begin_leg(getattr(training, "gradients", self.steps))
+
+    def train(self) -> str:
+        """Train as far as allowed, and return the run's status."""
+        if self.recorder.resumed and self.pause.is_due(self.recorder.gradients, is_evaluated=not self.done):
+            return UNFINISHED
+        if not self.recorder.rows:
+            self._evaluate(0)
+        while self._advance():
+            if not self.training.healthy():
+                return "diverged"
+            self._evaluate(self.span + 1)
+            self.span += 1
+            self.done = 0
+            if self.span == self.training.spans:
+                return "completed"
+            if self.pause.is_due(self.recorder.gradients, is_evaluated=True):
+                break
+            self.checkpoint.save_if_due(self.span, 0)
+        self.checkpoint.save(self.span, self.done)
+        return UNFINISHED
+
+    def _advance(self) -> bool:
+        """Train until the next evaluation, or until the loss is not finite. Returns False if a pause comes first."""
+        for _ in self.training.advance(self.span, self.done):
+            self.done += 1
+            self.steps += 1
+            self.recorder.gradients = getattr(self.training, "gradients", self.steps)
+            if self.steps % STEPS_PER_CHECK == 0:
+                if not self.training.healthy():
                     break
-                checkpoint.save_if_due(span, done)
-        if not training.healthy():
-            recorder.finish("diverged", training.counts(), data, "the training loss is not finite")
-            return
-        skip = 0
-        recorder.log(training.measure(span + 1))
-        if span + 1 < training.spans:
-            checkpoint.save_if_due(span + 1, 0)
-    recorder.finish("completed", training.counts(), data)
+                self.checkpoint.save_if_due(self.span, self.done)
+            if self.pause.is_due(self.recorder.gradients, is_evaluated=False):
+                return False
+        return True
+
+    def _evaluate(self, spans: int) -> None:
+        """Evaluate and record. An evaluation changes the state, so one that may be cut short follows a checkpoint."""
+        if self.pause.deadline is not None and (not spans or self.checkpoint.age > GRACE):
+            self.checkpoint.save(self.span, self.done)
+        with self.pause.limit_evaluation():
+            measured = self.training.measure(spans)
+        self.recorder.log(measured)

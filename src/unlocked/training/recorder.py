@@ -22,7 +22,9 @@ import torch
 
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.store import provenance, record
+from unlocked.store._unfinished import describe_progress
 from unlocked.tracking.logger import Mirror
 
 if TYPE_CHECKING:
@@ -39,6 +41,7 @@ class Stop:
     """
 
     requested: int | None = None
+    deadline: float | None = None  # the `time.time()` at which trainings pause
 
     def __enter__(self) -> Stop:
         self._before = {number: signal.signal(number, self._request) for number in (signal.SIGTERM, signal.SIGINT)}
@@ -91,6 +94,10 @@ class Recorder:
         self.run = run
         self.stop = stop
         self.code = run.code
+        self.pieces = run.pieces
+        self.data: Dataset | None = None
+        self.saved: dict[str, Any] | None = None  # the summary in the latest checkpoint
+        self.begin_leg(0)
         self.rows: list[dict[str, Any]] = []
         self.started = time.perf_counter()
         self.resumed = 0
@@ -104,6 +111,25 @@ class Recorder:
         """Seconds spent on this run, including the time before an interruption."""
         return time.perf_counter() - self.started
 
+    def begin_leg(self, gradients: int) -> None:
+        """Note that this process takes up the run after so many gradients."""
+        self.gradients = self._first = gradients
+        self._cpu_started = time.process_time()
+        self._from_small = bool(self.saved and self.saved.get("small"))
+        self._legs = self.saved["provenance"]["legs"] if self.saved else []
+        for leg in self._legs[-1:]:  # a checkpoint of an earlier release knows only its last evaluation
+            leg["steps"][1] = gradients
+
+    def _describe_leg(self) -> dict[str, Any]:
+        return {
+            "steps": [self._first, self.gradients],
+            **provenance.describe_process(),
+            "device": provenance.name_device(self.run.device),
+            "threads": self.run.runtime.threads,
+            "cpu_seconds": round(time.process_time() - self._cpu_started, 3),
+            "from_small_state": self._from_small,
+        }
+
     def log(self, measured: Measurement) -> None:
         """Record an evaluation. Metrics of single workers or blocks are sequences in the order of their index."""
         rows = to_rows(measured, self.seconds)
@@ -114,14 +140,14 @@ class Recorder:
         if warning := _compare_with_guessing(self.rows, self.run, fewest=1 if measured.step >= self.total else 2):
             print(f"{self.folder.name} does not learn: {warning}", flush=True)
 
-    def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
-        """Write the record and close the W&B run."""
-        reason = reason or _compare_with_guessing(self.rows, self.run, fewest=1)
-        summary: dict[str, Any] = {
+    def summarise(self, status: str, counts: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the summary of the record. An unfinished run has no final metrics."""
+        data = self.data
+        return {
             "run_id": self.folder.name,
             "config_hash": self.run.hash,
             "status": status,
-            "metrics": final_metrics(self.rows),
+            "metrics": {} if status == UNFINISHED else final_metrics(self.rows),
             "counts": dict(counts),
             "durations": {"wall_seconds": round(self.seconds, 3)},
             "peak_memory_mb": peak_memory_mb(self.run.device),
@@ -130,12 +156,25 @@ class Recorder:
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,
-                "pieces": self.run.pieces,
+                "pieces": self.pieces,
                 "data": {name: getattr(data, name) for name in NO_DATA} if data else NO_DATA,
                 "resumed": self.resumed,
+                "legs": [*self._legs, self._describe_leg()],
                 **({"plugins": plugins} if (plugins := [*map(str, self.run._list_plugins())]) else {}),
             },
-        } | ({"reason": reason} if reason else {})
+        }
+
+    def pause(self) -> None:
+        """Say how far the latest checkpoint has come, and close the W&B run."""
+        progress = describe_progress(self.run, self.saved["counts"]["gradients"] if self.saved else 0)
+        print(f"{self.folder.name} is paused: {progress}", flush=True)
+        self.close(0, {"status": UNFINISHED})
+
+    def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
+        """Write the record and close the W&B run."""
+        self.data = data
+        reason = reason or _compare_with_guessing(self.rows, self.run, fewest=1)
+        summary = self.summarise(status, counts) | ({"reason": reason} if reason else {})
         record.write(self.folder, self.run, pd.DataFrame(self.rows, columns=list(record.HISTORY)), summary)
         self._mirror.send(self.rows, self.resumed > 0)  # needed if a resumed run diverges before its next evaluation
         self.close(0, {"status": status, **summary["metrics"]})

@@ -26,12 +26,14 @@ from unlocked.errors import Interrupted, SettingError, storage_error
 from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.seeding import deterministic_kernels
 from unlocked.store import integrity, provenance, record
 from unlocked.store.integrity import folder_of, try_lock
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.tracking.logger import mode_of, share_wandb
 from unlocked.training import allocator, checkpoint, loop
+from unlocked.training._pause import has_passed
 from unlocked.training.recorder import Recorder, Stop
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
@@ -77,7 +79,7 @@ def build_training(run: Run, data: Dataset | None) -> Training:
     return training
 
 
-def check_machine(run: Run) -> None:
+def check_machine(run: Run, has_deadline: bool = False) -> None:
     """Raise `SettingError` if this machine cannot train a run, before anything is trained.
 
     The GPUs that it uses must work. Unless `runtime.force` is set, threads, memory and time are checked, too.
@@ -86,7 +88,7 @@ def check_machine(run: Run) -> None:
     if run.device != "cpu":
         gpus.refuse_unusable(run, processes)
     if not run.runtime.force:
-        resources.refuse_excess(run, processes)
+        resources.refuse_excess(run, processes, pauses=has_deadline or run.runtime.until is not None)
 
 
 @contextmanager
@@ -129,7 +131,7 @@ def lock(folder: Path, stop: Stop | None) -> Iterator[None]:
 
 
 def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str], stop: Stop | None) -> bool:
-    """Train one run and return True, or return False if its record is already valid.
+    """Train one run and return True, or return False if its record is already valid or the deadline has passed.
 
     Another process may have trained the run while this one waited for the lock.
     """
@@ -138,7 +140,7 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         with suppress(OSError):
             folder.rmdir()  # Snakemake creates an empty folder before the job
         record.finish_replacing(folder)
-        if integrity.is_valid(folder, run):
+        if integrity.is_valid(folder, run) or has_passed(getattr(stop, "deadline", None)):
             return False
         if (older := resolve_record_folder(folder)) != folder:
             say(f"{run.id} is trained again: today's code gives other results than 0.1.0, which wrote {older}")
@@ -155,7 +157,7 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
             while not train_to_end(training, recorder, data):
                 training = build_training(run, data)
         except BaseException:
-            recorder.close(1, {})
+            recorder.close(1, {"status": UNFINISHED})
             raise
     return True
 
@@ -173,13 +175,17 @@ def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -
 
 
 def train(
-    runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[str]] | None = None, again: bool = False
+    runs: Sequence[Run],
+    results: Path,
+    items: Mapping[str, Iterable[str]] | None = None,
+    again: bool = False,
+    deadline: float | None = None,
 ) -> list[str]:
     """Train all `runs` that have no valid record, or all of them with `again`. Returns the ids of the runs trained.
 
     `items` maps run ids to the names of the figures and tables that need the run, which become tags in W&B. If torchrun
     or Slurm started this process, rank 0 trains, and the other ranks provide workers for its runs, one run after the
-    other.
+    other. Runs pause at their `runtime.until`, and when `time.time()` reaches `deadline`.
     """
     runs = [run.with_local_data() for run in runs]
     for run in filter(Run._list_plugins, runs):  # as the user's code is now, and before a training changes its state
@@ -190,7 +196,7 @@ def train(
         integrity.override_validity(folder_of(results, run), "")
         record.summary_backup_path(folder_of(results, run)).unlink(missing_ok=True)
     if where is None:
-        return train_here(runs, results, items or {})
+        return train_here(runs, results, items or {}, deadline)
     for run in runs:
         if run.launcher is None:
             raise SettingError("run", run.id, "computes in one process: start it without torchrun or srun")
@@ -200,10 +206,12 @@ def train(
         engine.follow(where, lambda name: (by_id[name], load_data(data_key(by_id[name]))))
         return []
     with engine.together(where, runs[0].runtime):
-        return train_here(runs, results, items or {})
+        return train_here(runs, results, items or {}, deadline)
 
 
-def train_here(runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[str]]) -> list[str]:
+def train_here(
+    runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[str]], deadline: float | None = None
+) -> list[str]:
     """Train runs in this process.
 
     All devices and data sets are checked before the first training. Only one data set is in memory at a time.
@@ -211,12 +219,13 @@ def train_here(runs: Sequence[Run], results: Path, items: Mapping[str, Iterable[
     waiting = list({run.id: run for run in runs if not integrity.is_valid(folder_of(results, run), run)}.values())
     for run in waiting:
         run.check()  # against the images found on this machine
-        check_machine(run)
+        check_machine(run, deadline is not None)
     keys = list(dict.fromkeys(map(data_key, waiting)))
     load = functools.lru_cache(maxsize=1)(load_data)
     for key in reversed(keys):  # in reverse, so that the first data set to be used stays loaded
         load(key)
     waiting.sort(key=lambda run: keys.index(data_key(run)))
     with Stop() as stop:
+        stop.deadline = deadline
         wanted = ((run, load(data_key(run)), items.get(run.id, ())) for run in waiting)
         return [run.id for run, data, tags in wanted if train_one(run, results, data, tags, stop)]

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import functools
 import heapq
+import itertools
 import math
+import operator
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from unlocked._utils.units import human_time, join_words, plural
 from unlocked.errors import SettingError
 from unlocked.items.cell import matches
 from unlocked.planning._selection import Selected, note_unmatched, select_cells
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import Item, Plan
 from unlocked.store import _catalogue
 from unlocked.store._catalogue import Catalogue, can_draw
 from unlocked.vision import data
 
+LONG = 300.0  # estimated seconds from which a run is worth more than one thread
+MOST_THREADS = 16
 TURNS = ("headline", "first seed", "more seeds", "beyond the papers")  # in the order in which runs are trained
 _OURS = len(TURNS) - 1
 
@@ -43,19 +48,23 @@ class Choice:
     cells: str = ""  # the selection
     seconds: Mapping[str, float] = field(default_factory=dict)  # expected of the runs without a result
     is_whole: bool = False  # whether items are drawn from records of all their runs, and from nothing else
+    pauses: bool = False  # whether a training's job can succeed without a record
+    hours: float | None = None
+    threads: Mapping[str, int] = field(default_factory=dict)  # of the runs that get idle cores
 
 
 def choose_all(plan: Plan, catalogue: Catalogue) -> Choice:
     """Return the choice of a call without limits; with `reuse=shipped`, no runs and the items that need none."""
     if not plan.only_shipped:
         return Choice(catalogue, dict.fromkeys(plan.runs, ""), plan.items, is_whole=True)
-    begun = [name for name, item in plan.items.items() if item.experiments and catalogue.recorded & {*item.runs}]
+    here = catalogue.recorded.union(catalogue.unfinished)
+    begun = [name for name, item in plan.items.items() if item.experiments and here & {*item.runs}]
     shipped = [name for name, item in plan.items.items() if _catalogue.was_shipped(item, plan.scale.name)]
     return Choice(catalogue, {}, {*begun, *shipped})
 
 
 def choose_runs(plan: Plan, catalogue: Catalogue, request: Request) -> Choice:
-    """Return what to train and to draw. Raises `SettingError` if no cell matches, or no run fits the hours."""
+    """Return what to train and to draw. Raises `SettingError` if no cell matches."""
     scope = [plan.items[name] for name in request.targets or plan.default_items]
     compared = _select_compared(plan, scope, catalogue, request)
     cells = [*compared, *(_select(plan, scope, request) if request.cells or not compared else ())]
@@ -63,29 +72,39 @@ def choose_runs(plan: Plan, catalogue: Catalogue, request: Request) -> Choice:
     ours = [] if is_narrow else [item for item in scope if not item.config.cells_of]
     turns = _assign_turns(cells, ours)
     is_done = catalogue.is_valid if request.again else catalogue.has_result
-    seconds = {name: catalogue.estimate_seconds(name) for name in turns if not is_done(name)}
-    waiting = sorted(seconds, key=lambda name: (turns[name], seconds[name]))
+    seconds = {
+        name: catalogue.estimate_seconds(name)
+        for name in turns
+        if not is_done(name) and operator.lt(*catalogue.find_stretch(name))
+    }
+    begun = {name for name in seconds if catalogue.find_checkpoint(name)}
+    waiting = sorted(seconds, key=lambda name: (name not in begun, turns[name], seconds[name]))
     notes = note_unmatched(request.cells, cells) + _note_results(turns, catalogue, request.again)
     if request.hours:
         waiting = _keep_obtainable(waiting, plan, notes)
-    of_papers = {name: seconds[name] for name in waiting if turns[name][0] < _OURS}
-    chosen, duration = _fit_budget(of_papers, request)
-    if len(chosen) == len(of_papers):
-        chosen, duration = _fit_budget({name: seconds[name] for name in waiting}, request)
+    chosen, duration = _fit_budget({name: seconds[name] for name in waiting}, request)
     takes = f", about {human_time(duration)} with {request.at_once} at a time" * bool(chosen)
     later = f"; {len(waiting) - len(chosen)} more are left for the next call" * (len(waiting) > len(chosen))
-    runs = {name: f"{TURNS[turns[name][0]]:<18}{human_time(seconds[name]):>8}  {name}" for name in chosen}
-    if not request.hours:  # so that `--forcerun` reaches them
+    runs = {
+        name: f"{UNFINISHED if name in begun else TURNS[turns[name][0]]:<18}{human_time(seconds[name]):>8}  {name}"
+        for name in chosen
+    }
+    pauses = bool(request.hours or plan.runtime.get("until"))
+    if not pauses:  # so that `--forcerun` reaches them
         runs |= {name: "" for name in turns if name in catalogue.recorded and name not in runs}
     asked = {one.item.name for one in cells} if is_narrow else {item.name for item in scope if item.config.label}
-    touched = [item for item in scope if item.name in asked or not runs.keys().isdisjoint(item.possible_runs)]
+    touched = [
+        item
+        for item in scope
+        if item.name in (*asked, *request.targets) or not runs.keys().isdisjoint(item.possible_runs)
+    ]
     touched = [item for item in touched if item.experiments or not is_narrow]
     items = [item.name for item in touched if can_draw(item, catalogue.list_drawable(item).union(runs))]
     paired = {name for selected in compared for addition in selected.item.additions for name in addition.runs}
     if lacking := sum(name not in runs and not catalogue.has_result(name) for name in paired):
         notes.append(f"missing or outdated: {plural(lacking, 'run')} of the compared cells; again=true trains them")
     notes.append(f"chosen: {plural(len(chosen), 'run')}{takes}{later}")
-    return Choice(catalogue, runs, items, notes, request.cells, seconds)
+    return Choice(catalogue, runs, items, notes, request.cells, seconds, pauses=pauses, hours=request.hours)
 
 
 def _select_compared(plan: Plan, scope: Sequence[Item], catalogue: Catalogue, request: Request) -> list[Selected]:
@@ -108,7 +127,11 @@ def _select_compared(plan: Plan, scope: Sequence[Item], catalogue: Catalogue, re
 def _select(plan: Plan, scope: Sequence[Item], request: Request) -> list[Selected]:
     """Return the requested cells among those of some items; without a selection, all their cells and curves."""
     if not request.cells:
-        return [Selected(item, cell, cell.possible) for item in scope for cell in item.experiments]
+        return [
+            Selected(item, cell, cell.possible if request.hours else cell.runs)
+            for item in scope
+            for cell in item.experiments
+        ]
     shown = {(item.paper, cell.item) for item in scope for cell in item.experiments}
     cells = select_cells(plan, request.cells, any_seed=bool(request.hours))
     if not (kept := [one for one in cells if (one.item.paper, one.item.id) in shown]):
@@ -155,18 +178,27 @@ def _keep_obtainable(names: Sequence[str], plan: Plan, notes: list[str]) -> list
 
 
 def _fit_budget(seconds: Mapping[str, float], request: Request) -> tuple[list[str], float]:
-    """Return those runs that end in time if each in turn takes the first free core or GPU, and when the last ends."""
+    """Return the runs that begin in time if each in turn takes the first free core or GPU, and when the call ends."""
     limit = 3600 * (request.hours or math.inf)
     ends = [0.0] * min(request.at_once, len(seconds))
     chosen = []
     for name, own in seconds.items():
-        if ends[0] + own <= limit:
+        if ends[0] < limit:
             heapq.heapreplace(ends, ends[0] + own)
             chosen.append(name)
-    if seconds and not chosen:
-        least = min(seconds.values())
-        enough = f"hours={1.05 * least / 3600:.2g}"  # a twentieth more, which rounding cannot undo
-        raise SettingError(
-            "hours", request.hours, f"is too little: the shortest run takes {human_time(least)}, {enough}"
-        )
-    return chosen, max(ends, default=0.0)
+    return chosen, min(limit, max(ends, default=0.0))
+
+
+def share_cores(choice: Choice, wanted: Iterable[str], cores: int) -> Choice:
+    """Return a choice in which long runs get the cores that would be idle while the `wanted` runs are trained."""
+    catalogue = choice.catalogue
+    waiting = list(itertools.islice(itertools.filterfalse(catalogue.is_valid, wanted), cores))
+    count = min(cores // max(1, len(waiting)), MOST_THREADS)
+    runs = (catalogue.runs[name] for name in waiting if count > 1)
+    alone = (run for run in runs if (run.device, run.processes, run.runtime.threads) == ("cpu", 1, 1) and run.network)
+    if not (threads := {run.id: count for run in alone if run.estimate().seconds > LONG}):
+        return choice
+    note = (
+        f"idle cores: threads={count} for {plural(len(threads), 'long run')}; that changes rounding, threads=1 does not"
+    )
+    return replace(choice, threads=threads, notes=[*choice.notes, note])

@@ -7,6 +7,7 @@ Snakemake's scheduler, and how far a training is from its log, so this works the
 from __future__ import annotations
 
 import bisect
+import math
 import re
 import threading
 import time
@@ -19,7 +20,9 @@ from unlocked._utils.console import say
 from unlocked._utils.paths import PROGRAM
 from unlocked._utils.units import human_time, plural
 from unlocked.planning.plan import Plan
+from unlocked.store import integrity
 from unlocked.store._catalogue import STARTING as STARTING
+from unlocked.store._unfinished import CUT_SHORT, RESTARTS
 from unlocked.workflow.scheduling import Call
 from unlocked.workflow.terminal import STATUS
 
@@ -29,6 +32,7 @@ DRAWING = 1.0  # estimated core seconds for a figure or table
 MEMORY = 120.0  # least seconds over which the speed is measured
 LOGGED = re.compile(rb"^\S+ (\d+)/(\d+) ", re.MULTILINE)  # a line that `tracking.Recorder` prints after an evaluation
 _NOT_LEARNING = re.compile(rb"^\S+ does not learn: .*", re.MULTILINE)  # a line that may follow it
+_NOTICE = re.compile(rf"^(?:unlocked: )?(.* (?:{RESTARTS}|{CUT_SHORT}|is damaged)\b.*)\n", re.MULTILINE)
 TAIL = 4000  # bytes at the end of a log that are searched for the last evaluation
 SHOWN = 2  # maximum number of runs named in a line
 FAILURES = 10  # maximum number of failed jobs that are named
@@ -76,7 +80,10 @@ class Progress:
         self._drawings = [job for job in jobs if job.rule.name in call.plan.items]
         self.items = len(self._drawings)
         chosen = call.choice.seconds
-        self.estimates = {name: chosen.get(name, run.estimate().seconds + STARTING) for name, run in self.runs.items()}
+        self.estimates = {}
+        for name, run in self.runs.items():
+            done, _ = call.choice.catalogue.find_stretch(name)
+            self.estimates[name] = chosen.get(name, (1 - done) * run.estimate().seconds + STARTING)
         self.at_once = _count_at_once(call.plan, call.workflow, call.workflow.local_exec)
         self._busy = min(self.at_once, len(self.estimates) or self.items or 1)  # jobs that share the observed speed
         self.speed = Speed(self._busy, max(self.estimates.values(), default=0.0))
@@ -114,7 +121,7 @@ class Progress:
 
     def _look(self) -> dict[str, float]:
         """Note which jobs have ended, and name new failures. Returns the running runs, as `running` yields them."""
-        self.took |= dict(self.finished())
+        self.took |= (ended := dict(self.finished()))
         for job in _single_jobs(self.call.workflow.scheduler.failed):
             if job not in self.failed:
                 self.failed[job] = job.wildcards.run if job.rule.name in self.call.rules else job.rule.name
@@ -123,6 +130,7 @@ class Progress:
                     logs = [path for path in map(Path, job.log) if path.is_file() and path.stat().st_size]
                     say(f"{self.failed[job]} failed" + "".join(f": see {path}" for path in logs))
         running = dict(self.running())
+        self._relay_notices([*running, *ended])
         for name in running.keys() - self._warned:
             if self.estimates[name] > MEMORY and (warning := self._find_warning(name)):  # short ones are counted later
                 self._warned.add(name)
@@ -131,12 +139,19 @@ class Progress:
         self.speed.observe(time.time() - self.started, self._work_done(running))
         return running
 
+    def _relay_notices(self, runs: Iterable[str]) -> None:
+        """Print what the logs of runs say about checkpoints that were not used and evaluations that were cut short."""
+        for name in runs:
+            for line in _NOTICE.findall((self._read_log(name) or b"").decode(errors="replace")):
+                STATUS.clear()
+                self.call.say_once(line)
+
     def beginning(self) -> str:
         """Return the first line.
 
         For example: `12 runs to train, about 40 s with 2 at a time; 3 of them from checkpoints on; 8 there already`.
         """
-        begun = sum(any(Path(f"{self.call.folder(name)}.partial").glob("checkpoint-*.pt")) for name in self.runs)
+        begun = sum(self.call.choice.catalogue.find_checkpoint(name) is not None for name in self.runs)
         there = sum(job.rule.name in self.call.rules for job in self.call.workflow.dag.jobs) - len(self.runs)
         takes = f"about {human_time(self.left({}))} with {self.at_once} at a time"
         parts = [
@@ -189,12 +204,17 @@ class Progress:
             self._ended.set()
             STATUS.clear()
             self._look()
-        done = [f"trained {plural(len(self.took), 'run')}"] * bool(self.estimates)
+        may_pause = self.took if self.call.choice.pauses else ()
+        left = [name for name in may_pause if not integrity.is_valid(self.call.folder(name), self.runs[name])]
+        done = [f"{'finished' if left else 'trained'} {plural(len(self.took) - len(left), 'run')}"] * bool(
+            self.estimates
+        )
         done += [f"built {self.drawn} of {self.items} figures and tables"] * bool(self.items)
         missing = [job.rule.name for job in self._drawings if not self.call.workflow.dag.finished(job)]
-        stuck = [name for name in self.took if self._find_warning(name)]
+        stuck = [name for name in self.took if name not in left and self._find_warning(name)]
         parts = [
             f"{' and '.join(done) or 'ended'} in {human_time(time.time() - self.started)}",
+            f"{plural(len(left), 'run')} paused or not begun, for a later call" if left else "",
             f"{plural(len(stuck), 'run')} ended above the loss of guessing, such as {stuck[0]}" if stuck else "",
             f"{plural(len(self.failed), 'job')} failed" * bool(self.failed),
             f"not built: {', '.join(missing[:4])}{f' and {len(missing) - 4} more' * (len(missing) > 4)}"
@@ -219,12 +239,14 @@ class Progress:
         return ((name, seconds) for name, job in self._trainings.items() if name not in self.took and is_finished(job))
 
     def running(self) -> Iterator[tuple[str, float]]:
-        """Yield the runs that are being trained, with the fraction of their steps that is done."""
+        """Yield the runs that are being trained, with the fraction of this call's steps that is done."""
         jobs = _single_jobs(self.call.workflow.scheduler.running)
         for name in sorted({job.wildcards.run for job in jobs if job.rule.name in self.call.rules} - {*self.took}):
             if (tail := self._read_log(name)) is not None:
                 found = LOGGED.findall(tail)
-                yield name, max((min(1.0, int(step) / max(1, int(total))) for step, total in found[-1:]), default=0.0)
+                share = max((int(step) / max(1, int(total)) for step, total in found[-1:]), default=0.0)
+                first, last = self.call.choice.catalogue.find_stretch(name)
+                yield name, min(1.0, max(0.0, share - first) / (last - first))
 
     def _read_log(self, name: str) -> bytes | None:
         """Return the end of a run's log, or None if it has none yet because it waits in a cluster's queue."""
@@ -244,7 +266,8 @@ class Progress:
         ended = {*self.took, *self.failed.values()}
         rest = [own * (1 - running.get(name, 0.0)) for name, own in self.estimates.items() if name not in ended]
         work = sum(rest) + DRAWING * (self.items - self.drawn)
-        return max(work, max(rest, default=0.0) * self._busy) / self.speed.value
+        allowed = 3600 * (self.call.choice.hours or math.inf) - (time.time() - self.started)
+        return min(max(work, max(rest, default=0.0) * self._busy) / self.speed.value, max(0.0, allowed))
 
     @property
     def _work(self) -> float:

@@ -27,13 +27,14 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config, published
 from unlocked.planning._selection import select_cells
+from unlocked.planning._shipped import OWN, is_shipped
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, estimate_job
 from unlocked.settings import Settings, build, dotted, setting
 from unlocked.store._catalogue import Catalogue
 from unlocked.store.integrity import closest_existing, refuse_impossible
 from unlocked.workflow import snakemake_patches, targets, terminal
-from unlocked.workflow._choice import Choice, Request, choose_all, choose_runs
+from unlocked.workflow._choice import Choice, Request, choose_all, choose_runs, share_cores
 from unlocked.workflow.progress import Progress, _count_at_once, what_to_open
 from unlocked.workflow.scheduling import Call
 
@@ -69,10 +70,8 @@ class WorkflowSettings(Settings):
     cells: str = setting(
         "", "train only these cells, e.g. 'forward_gradient_table_8 model.width=0.5'; `unlocked cells` lists them"
     )
-    hours: float | None = setting(
-        None, "train only what fits into this time by its estimate; the next call goes on", above=0, most=1e6
-    )
-    again: bool = setting(False, "with `cells`, `hours` or `compare`: also train runs that are shipped")
+    hours: float | None = setting(None, "trainings pause after this time, and the next call goes on", above=0, most=1e6)
+    again: bool = setting(False, "with `cells`, `hours`, `until` or `compare`: also train runs that are shipped")
 
 
 @dataclass(frozen=True)
@@ -115,7 +114,11 @@ class Setup:
             figures = Path(own.figures)
             for folder in (results, figures):
                 refuse_impossible(folder)
+            if any("runtime.until" in text for text in own.set):
+                raise SettingError("set", " ".join(own.set), "cannot pause runs: use --config until=EPOCHS")
             plan, choice = _choose(Plan(own.scale, own.set, runtime), own, workflow)
+            if not (choice.is_whole or plan.only_shipped) and "figures" not in given:
+                figures = results / OWN if is_shipped(figures, plan.scale) and not _list_files() else figures
             return cls(plan, results, figures, own.wandb_upload, own.log, choice)
         except (SettingError, DataError, StorageError) as error:
             sys.exit(f"unlocked: {error}")
@@ -127,8 +130,12 @@ class Setup:
         shipped results are used, and so are those that decide which runs there are.
         """
         all_values = runtime or self.plan.only_shipped
-        deciding = {"precision", *dotted(config._OwnMethods)}
-        values = [f"{key}={value}" for key, value in self.plan.runtime.items() if all_values or key in deciding]
+        deciding = {"precision", *["reuse"] * self.chosen.pauses, *dotted(config._OwnMethods)}
+        values = [
+            f"{key}={'null' if value is None else value}"
+            for key, value in self.plan.runtime.items()
+            if all_values or key in deciding
+        ]
         words = ["--scale", self.plan.scale.name, "--results", self.results]
         words += ["--set", *self.plan.overrides] if self.plan.overrides else []
         words += ["--runtime", *values] if values else []
@@ -139,8 +146,10 @@ class Setup:
         return Call(self.plan, self.results, self.options(), workflow, self.chosen)
 
     @property
-    def _packs_runs(self) -> bool:
-        """Whether `all` includes the table of runs, which needs some that are recorded here."""
+    def packs_runs(self) -> bool:
+        """Whether the call writes the table of runs, which needs some that are recorded here."""
+        if self.figures == self.results / OWN:  # a table there would hide runs that are shipped later
+            return False
         return bool(self.chosen.runs) and "compare" not in self.plan.runtime  # a user's methods are not shipped
 
 
@@ -155,27 +164,49 @@ def _read_settings(given: dict[str, Any]) -> WorkflowSettings:
     return build(WorkflowSettings, given)
 
 
-def _choose(plan: Plan, own: WorkflowSettings, workflow: Any) -> tuple[Plan, Choice | None]:
+def _choose(plan: Plan, own: WorkflowSettings, workflow: Any) -> tuple[Plan, Choice]:
     """Return the plan with recorded and requested cells, and the choice among them."""
     catalogue = Catalogue(plan, Path(own.results), Path(own.figures))
+    pauses = bool(own.hours or plan.runtime.get("until"))
     if workflow is not None and not workflow.is_main_process:  # a cluster's job, whose run the main process chose
-        return plan.including(plan.possible_runs), None
-    compares = "compare" in plan.runtime and not plan.only_shipped
-    if not (own.cells or own.hours or compares):
-        own.refuse_idle("again", False, "cells or hours, or compare")
-        return (plan := plan.including(catalogue.recorded)), choose_all(plan, catalogue)
+        plan = plan.including(plan.possible_runs)
+        return plan, replace(choose_all(plan, catalogue), pauses=pauses, hours=own.hours)
+    words = _parse_targets(*sys.argv) if workflow else []  # Snakemake reads its targets only after the Snakefile
+    named = [name for word in words for name in ([word] if word in plan.items else _list_group(plan, word))]
+    is_local = not targets.runs_on_cluster(sys.argv[1:])
+    at_once = _count_at_once(plan, workflow, is_local) if workflow else 1
+    request = Request(own.cells, own.hours, own.again, at_once, () if "all" in words else dict.fromkeys(named))
+    if own.cells or pauses or ("compare" in plan.runtime and not plan.only_shipped):
+        _refuse_limits(plan, words)
+        choice = choose_runs(plan, catalogue, request)
+        plan = plan.including({*catalogue.recorded, *catalogue.unfinished, *choice.runs})
+        if pauses and any(path.endswith("summary.json") for path in _list_files()):
+            choice = replace(
+                choice, pauses=False, hours=None, notes=["a record is a target, so `hours` is no deadline"]
+            )
+    else:
+        own.refuse_idle("again", False, "cells or hours, until or compare")
+        plan = plan.including({*catalogue.recorded, *(catalogue.unfinished if plan.only_shipped else ())})
+        choice = choose_all(plan, catalogue)
+    if is_local and "threads" not in plan.runtime and not _list_files():
+        wanted = {name for item in request.targets or plan.default_items for name in plan.items[item].runs}
+        choice = share_cores(choice, wanted if choice.is_whole else choice.runs, min(at_once, os.cpu_count() or 1))
+    return plan, choice
+
+
+def _refuse_limits(plan: Plan, words: Sequence[str]) -> None:
+    """Raise `SettingError` if a call cannot be limited to some runs, or to a part of them."""
     if plan.only_shipped:
         raise SettingError("reuse", "shipped", "trains nothing: leave it out, `cells` and `hours` keep shipped runs")
-    request = Request(own.cells, own.hours, own.again)
-    if workflow is not None:  # Snakemake knows its targets and its executor only after it has read the Snakefile
-        words = _parse_targets(*sys.argv)
-        if "pilot" in words:
-            raise SettingError("target", "pilot", "trains the whole sweep: leave out `cells` and `hours`")
-        named = [name for word in words for name in ([word] if word in plan.items else _list_group(plan, word))]
-        at_once = _count_at_once(plan, workflow, is_local=not targets.runs_on_cluster(sys.argv[1:]))
-        request = replace(request, at_once=at_once, targets=() if "all" in words else dict.fromkeys(named))
-    choice = choose_runs(plan, catalogue, request)
-    return plan.including({*catalogue.recorded, *choice.runs}), choice
+    if "pilot" in words:
+        raise SettingError("target", "pilot", "trains the whole sweep: leave out `cells`, `hours` and `until`")
+    if (until := plan.runtime.get("until")) and any(word.endswith("summary.json") for word in words):
+        raise SettingError("until", until, "leaves no record, which is a target: select the run by `cells`")
+
+
+def _list_files() -> list[str]:
+    """Return the targets of this call that are paths."""
+    return [word for word in _parse_targets(*sys.argv) if not word.isidentifier()]
 
 
 @functools.cache
@@ -235,6 +266,8 @@ class Display:
     def report_success(self) -> None:
         """Print what was built, and what to open."""
         self._sum_up()
+        if self.setup.chosen.pauses:
+            self._pack_runs()
         self._show_cells()
         say(what_to_open(self.call, self.setup.figures))
 
@@ -254,9 +287,9 @@ class Display:
         explain_failure(self.setup)
 
     def _pack_runs(self) -> None:
-        """Add the finished runs to the table of runs, whose rule Snakemake leaves out after a failure."""
+        """Add the runs to the table of runs, whose rule is left out if there may be none: after failures or pauses."""
         setup = self.setup
-        if setup._packs_runs and Catalogue(setup.plan, setup.results, setup.figures).recorded:
+        if setup.packs_runs and Catalogue(setup.plan, setup.results, setup.figures).recorded:
             table = setup.figures / setup.plan.scale.name / "runs.csv"
             self._run_command("runs", "--out", str(table), stdout=subprocess.DEVNULL)
 
@@ -277,6 +310,7 @@ class Display:
 
     def _run_command(self, *words: str, stdout: int | None = None) -> None:
         options = shlex.split(self.setup.options("--figures", self.setup.figures))
+        options = [word for word in options if not word.startswith("until=")]  # costs and commands are for the rest
         subprocess.run([sys.executable, "-m", "unlocked", *words, *options], stdout=stdout, check=False)
 
     def _sum_up(self) -> None:

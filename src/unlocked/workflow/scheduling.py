@@ -11,6 +11,7 @@ import atexit
 import functools
 import math
 import os
+import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -21,11 +22,13 @@ from unlocked.papers.run import Run
 from unlocked.planning.plan import Item, Plan
 from unlocked.store import integrity
 from unlocked.store._catalogue import Catalogue
+from unlocked.store._unfinished import explain_unused
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.workflow import fork_server
 from unlocked.workflow._choice import Choice, choose_all
 
 AGAIN = "UNLOCKED_AGAIN"  # environment variable of jobs: the runs to train again although they have a valid record
+_DEADLINE = "UNLOCKED_DEADLINE"  # environment variable by which a cluster's jobs get the deadline of the whole call
 EVERY = "*"  # value of that variable for all runs
 RULES = "train", "train_processes"
 
@@ -60,9 +63,11 @@ class Call:
         self.is_valid = self.choice.catalogue.is_valid
         self.listen = functools.cache(lambda: fork_server.listen(plan))
         self.start_early = functools.cache(self._start_early)
-        self._say_once = functools.cache(say)
+        self.say_once = functools.cache(say)
         self._tell_choice = functools.cache(self._print_choice)
         self.forced = functools.cache(self._forced)
+        if workflow.is_main_process and self.choice.hours:
+            os.environ[_DEADLINE] = f"{time.time() + 3600 * self.choice.hours:.1f}"
         if not workflow.is_main_process:  # in a cluster job, whose runs share one preloaded process
             self.listen()
         elif not on_cpu and workflow.local_exec and "gpu" not in workflow.global_resources:
@@ -73,7 +78,9 @@ class Call:
         return self.choice.catalogue.folder(name)
 
     def summaries(self, runs: Iterable[str]) -> list[str]:
-        """Return the `summary.json` paths of runs, the files by which Snakemake tracks records."""
+        """Return the files by which Snakemake tracks runs: `summary.json`, or a mark if they can pause."""
+        if self.choice.pauses:
+            return [str(self.folder(name).parent / "logs" / f"{name}.turn") for name in runs]
         return [self._summary(self.folder(name)) for name in runs]
 
     def _summary(self, folder: Path) -> str:
@@ -96,12 +103,20 @@ class Call:
         data = (self.plan.runs.get(name) or self.plan.runs[choose("run", name, self.plan.runs)]).data_set
         if self.workflow.is_main_process and not self.is_valid(name):
             self._make_again(self.summaries([name]))
-            self.start_early()
+            self._note_checkpoint(name)
+            if name not in self.choice.threads:
+                self.start_early()
             if warning := self.plan.scale.papers[self.plan.runs[name].paper].warning:
-                self._say_once(warning)
+                self.say_once(warning)
             if self.workflow.touch and not self.workflow.dryrun:
                 integrity.override_validity(self.folder(name), self.plan.runs[name].code)
         return [str(self.results / "data" / f"{data.name}.json")] if data else []
+
+    def _note_checkpoint(self, name: str) -> None:
+        """Say if a run's furthest checkpoint is from other code, and how to go on with it."""
+        for saved in self.choice.catalogue.list_saved(name)[:1]:
+            if not saved.fits(self.plan.runs[name]):
+                self.say_once(explain_unused(saved, self.plan.runs[name]))
 
     def needs_of_item(self, item: Item, files: Iterable[str]) -> Callable[[Any], list[str]]:
         """Return the function by which Snakemake gets an item's input files: the records that the item reads.
@@ -129,13 +144,13 @@ class Call:
             for line in self.choice.notes:
                 say(line)
 
-    def _list_chosen(self) -> list[str]:
+    def list_chosen(self) -> list[str]:
         """Return the records that a choice asks for, also for items that cannot be drawn yet."""
         self._tell_choice()
         return [] if self.choice.is_whole else self.summaries(self.choice.runs)
 
     @functools.cached_property
-    def _priorities(self) -> dict[str, int]:
+    def priorities(self) -> dict[str, int]:
         """The priority of each item and run.
 
         The papers' items come before ours. Among both, drawing comes before training, the cheapest item is trained
@@ -149,9 +164,9 @@ class Call:
             order += [name for item in group for name in sorted(item.runs, key=seconds.__getitem__, reverse=True)]
         return {name: place for place, name in enumerate(reversed([*order, *seconds]))}
 
-    def _prioritise(self, name: str) -> Callable[[Any], int]:
+    def prioritise(self, name: str) -> Callable[[Any], int]:
         """Return the function by which Snakemake gets an item's priority."""
-        return lambda wildcards: self._priorities[name]
+        return lambda wildcards: self.priorities[name]
 
     def _make_again(self, files: Iterable[str]) -> None:
         """Mark existing files to be made again, as `--forcerun` does."""
@@ -188,4 +203,10 @@ class Call:
         again = not {name, EVERY}.isdisjoint(self.forced())
         is_here = self.workflow.is_main_process and self.workflow.local_exec
         alone = not self.forks or (self.plan.runs[name].processes > 1 and not is_here)
-        return self.options + " --again" * again + " --alone" * alone
+        options = self.options
+        if threads := self.choice.threads.get(name):
+            options += f" --runtime threads={threads}"
+            alone = True
+        if self.choice.hours:
+            options += f" --deadline {os.environ.get(_DEADLINE) or time.time() + 3600 * self.choice.hours}"
+        return options + " --again" * again + " --alone" * alone

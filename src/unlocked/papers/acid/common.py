@@ -11,6 +11,7 @@ from torch import Tensor, nn
 from unlocked import optim, seeding
 from unlocked.gossip.workers import Evaluator, Streams, flat_parameters
 from unlocked.papers.acid.settings import NetworkRun
+from unlocked.papers.base import Measurement
 from unlocked.vision import models
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
@@ -78,3 +79,10 @@ def evaluator_of(run: NetworkRun, model: nn.Module, data: Dataset) -> Evaluator:
     batches = run.evaluation.recalibration_batches
     images = run.evaluation.train_limit
     return Evaluator(model, data, run.seed, run.optim.batch_size, run.batch_norm, batches, images)
+
+
+def measure_loss(run: NetworkRun, data: Dataset, losses: Tensor, gradients: int, time: float) -> Measurement:
+    """Return the mean of losses, given as (sum, number), without resetting them."""
+    loss = optim.mean_loss_(losses.clone())
+    epoch = gradients * run.optim.batch_size / len(data.train)
+    return Measurement({} if loss is None else {"train_loss": loss}, gradients, epoch, time)

@@ -79,13 +79,25 @@ class AllReduceTraining:
         metrics = self.evaluator.averaged(self.x, self.networks.statistics)
         if (loss := optim.mean_loss_(self.losses)) is not None:
             metrics["train_loss"] = loss
-        gradients = self.done * self.run.workers
+        gradients = self.gradients
         time = self.ends[self.done]
         metrics["virtual_seconds"] = time * self.run.clock.gradient_seconds
         return Measurement(metrics, gradients, gradients * self.run.optim.batch_size / len(self.data.train), time)
 
+    @property
+    def gradients(self) -> int:
+        return self.done * self.run.workers
+
+    def glance(self, gradients: int) -> Measurement:
+        return common.measure_loss(self.run, self.data, self.losses, gradients, self.ends[self.done])
+
+    build_model = staticmethod(common.build_model)
+
+    def weights(self) -> dict[str, torch.Tensor]:
+        return self.evaluator.tested
+
     def counts(self) -> dict[str, Any]:
-        return {"gradients": self.done * self.run.workers, "gradients_per_worker": [self.done] * self.run.workers}
+        return {"gradients": self.gradients, "gradients_per_worker": [self.done] * self.run.workers}
 
     def state(self) -> dict[str, Any]:
         vectors = {"x": self.x, "m": self.m, "losses": self.losses}

@@ -82,6 +82,10 @@ class Simulated:
             self.engine.execute(self.events, *level, self.source)
             yield
 
+    @property
+    def gradients(self) -> int:
+        return int(self.engine.steps.sum())
+
     def healthy(self) -> bool:
         return math.isfinite(self.engine.losses[0])
 
@@ -131,6 +135,14 @@ class GossipTraining(Simulated):
         metrics = self.measures.of(engine, time, self.networks.statistics, own, final=spans == self.spans)
         step = int(engine.steps.sum())
         return Measurement(metrics, step, step * run.optim.batch_size / len(self.data.train), time)
+
+    def glance(self, gradients: int) -> Measurement:
+        return common.measure_loss(self.run, self.data, self.engine.losses, gradients, float(self.engine.last.max()))
+
+    build_model = staticmethod(common.build_model)
+
+    def weights(self) -> dict[str, torch.Tensor]:
+        return self.measures.evaluator.tested
 
     def state(self) -> dict[str, Any]:
         return super().state() | {"buffers": self.networks.statistics}

@@ -130,6 +130,7 @@ PAPER = Paper(
     scale=ForwardScale,
     kinds=KINDS,
     kind_of=kind_of,
+    momentum_key="buffers",
     data=("cifar10", *OTHER_DATA),
     source="Fournier et al., ICML 2023 (arXiv 2306.06968v1)",
 )

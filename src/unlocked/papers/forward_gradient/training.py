@@ -11,11 +11,12 @@ import copy
 import functools
 import math
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from unlocked import optim, seeding
 from unlocked.forward_gradient import measures
@@ -48,6 +49,11 @@ def by_block(part: str, accuracy: Tensor, loss: Tensor, blocks: int | None = Non
     if len(loss) > len(losses):
         metrics |= {f"probe_{part}_accuracy": accuracy[blocks:].tolist(), f"probe_{part}_loss": loss[blocks:].tolist()}
     return metrics
+
+
+def _join_blocks(net: network.Net) -> nn.Module:
+    """Return the blocks and the classifier as one network."""
+    return nn.Sequential(*net.blocks, net.auxiliaries[-1])
 
 
 class ForwardTraining:
@@ -133,13 +139,23 @@ class ForwardTraining:
         tested = network.tested(self.net, self.run, self.data)
         metrics = by_block("test", *network.accuracy_and_loss(tested, self.data.test), self.blocks)
         self.best = metrics["best_test_accuracy"] = max(self.best, metrics["test_accuracy"])
-        if self.samples:
-            loss, accuracy = self.sums / self.samples
-            metrics |= by_block("train", accuracy, loss, self.blocks)
-            self.sums.zero_()
-            self.samples = 0
-        metrics |= self.alignment(step)
-        return Measurement(metrics, step, step * self.run.optim.batch_size / len(self.data.train), step)
+        since_last = self.glance(step)
+        self.sums.zero_()
+        self.samples = 0
+        return replace(since_last, metrics=metrics | since_last.metrics | self.alignment(step))
+
+    def glance(self, gradients: int) -> Measurement:
+        """Return accuracy and loss on the training batches since the last evaluation."""
+        loss, accuracy = self.sums / self.samples
+        metrics = by_block("train", accuracy, loss, self.blocks) if self.samples else {}
+        return Measurement(metrics, gradients, gradients * self.run.optim.batch_size / len(self.data.train), gradients)
+
+    @staticmethod
+    def build_model(run: Trained, data: Dataset) -> nn.Module:
+        return _join_blocks(network.build(run, data))
+
+    def weights(self) -> dict[str, Tensor]:
+        return _join_blocks(network.tested(self.net, self.run, self.data)).state_dict()
 
     def alignment(self, step: int) -> dict[str, Any]:
         """Compare target, guess, estimate and true gradient. Returns means over fixed batches.

@@ -63,6 +63,8 @@ def doubled_rate(numbers: pd.DataFrame, context: Context) -> Canvas:
 @drawn_from(lambda context: context.frames.curves(_LOSS_AND_ACCURACY, ["method", "workers", "rate"]))
 def _draw_narrow_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
     accuracies = numbers[numbers["metric"] == "test_accuracy"].sort_values("step")
+    if "unfinished" in accuracies:
+        accuracies = accuracies[accuracies["unfinished"].isna()]
     last = {named(row.method, row.rate): f": {100 * row.mean:.1f} %" for row in accuracies.itertuples()}
 
     def choose_look(method: str, rate: float) -> dict[str, Any]:

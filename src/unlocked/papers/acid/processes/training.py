@@ -154,6 +154,11 @@ class ProcessTraining:
         self.measured = {"loss_sum": loss, "steps": steps}
         return metrics
 
+    build_model = staticmethod(common.build_model)
+
+    def weights(self) -> dict[str, torch.Tensor]:
+        return self.measures.evaluator.tested
+
     def counts(self) -> dict[str, Any]:
         """Return the numbers of gradients and the lost workers; for gossip also averagings and staleness."""
         tallies = self.tallies()

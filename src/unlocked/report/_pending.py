@@ -1,0 +1,52 @@
+"""What tables and figures say of runs that are not finished."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import pandas as pd
+
+from unlocked._utils.units import plural
+from unlocked.errors import DataError
+from unlocked.items import output, style
+from unlocked.items.comparison import NOT_RUN
+from unlocked.items.context import Context
+from unlocked.items.table import Table
+from unlocked.planning.plan import Item
+from unlocked.report.sources import Sources
+from unlocked.store.record import to_frames
+
+_NAMED = 4  # most runs whose progress a caption gives
+
+
+class MissingRuns(DataError):
+    """An item cannot be drawn from the runs that there are."""
+
+
+def note_unfinished(unfinished: Mapping[str, str]) -> str:
+    """Return a sentence for a caption, given how far each unfinished run has come; empty without any."""
+    stages = list(dict.fromkeys(unfinished.values()))
+    listed = ", ".join(stages[:_NAMED]) + (", and others" if len(stages) > _NAMED else "")
+    return f" Unfinished, and in no mean or final value: {plural(len(unfinished), 'run')} ({listed})." if stages else ""
+
+
+def write_placeholder(item: Item, sources: Sources) -> list[Path]:
+    """Write an item's files with the runs that it waits for in place of its results."""
+    catalogue = sources.catalogue
+    runs = sources.plan.items[item.name].runs or item.possible_runs
+    waiting = [name for name in runs if name in catalogue.unfinished or name not in catalogue.list_drawable(item)]
+    numbers = pd.DataFrame({"run": waiting, "state": [catalogue.unfinished.get(name, NOT_RUN) for name in waiting]})
+    text = f"Not drawn yet: it waits for {len(waiting)} of {plural(len(runs), 'run')}."
+    drawn: Table | output.Figure = Table.of_texts(numbers)
+    if item.config.kind == "figure":
+        canvas, ax = style.new(width=style.COLUMN, height=0.6)
+        ax.set_axis_off()
+        ax.text(0.5, 0.5, text, ha="center", va="center")
+        drawn = output.Figure(canvas, numbers)
+    caption = text + note_unfinished(
+        {name: catalogue.unfinished[name] for name in runs if name in catalogue.unfinished}
+    )
+    scale = sources.plan.scale.name
+    context = Context(item.name, item.title, caption, scale, to_frames([]), planned=len(runs), label=item.config.label)
+    return output.save(drawn, item.stem(sources.figures, scale), context)

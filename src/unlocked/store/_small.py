@@ -1,0 +1,39 @@
+"""Small states: a checkpoint's weights in half precision, without the optimiser's momentum."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.utils._pytree import tree_map_only
+
+
+def halve(tensor: Tensor) -> Tensor:
+    """Return a float32 tensor in float16, unless its values are too large for that."""
+    return half if tensor.dtype == torch.float32 and (half := tensor.half()).isfinite().all() else tensor
+
+
+def shrink_state(state: Any, momentum: str) -> Any:
+    """Return a training's state with halved tensors. Those under the key `momentum` become zeros that take no room."""
+    if isinstance(state, list):
+        return [shrink_state(part, momentum) for part in state]
+    if not isinstance(state, dict):
+        return tree_map_only(Tensor, halve, state)
+    small: dict[Any, Any] = {}
+    for key, part in state.items():
+        if key == momentum:
+            small[key] = tree_map_only(Tensor, lambda tensor: tensor.new_zeros(()).expand_as(tensor), part)
+        else:  # equal tensors, such as the parameters and those that gradients read, are stored once
+            part = shrink_state(part, momentum)
+            small[key] = next((other for other in small.values() if _is_same(other, part)), part)
+    return small
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    return isinstance(one, Tensor) and isinstance(other, Tensor) and one.dtype == other.dtype and one.equal(other)
+
+
+def widen_state(state: Any) -> Any:
+    """Return a result of `shrink_state` with ordinary tensors, each with memory of its own."""
+    return tree_map_only(Tensor, lambda one: one.float() if one.dtype == torch.float16 else one.clone(), state)

@@ -1,0 +1,147 @@
+"""Unfinished runs on disk: where their checkpoints are, and how far each has come.
+
+A run trains in `<run_id>.partial/`. Checkpoints that it cannot use wait in `<run_id>.kept/`, where nothing is deleted.
+Beside each `checkpoint-<digest>.pt`, `progress-<digest>.jsonl` repeats the part of it that plans and reports read, so
+that they need no torch: settings and summary in the first line, the history in the second.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from unlocked._utils.atomic import atomically
+from unlocked.fingerprint import history
+from unlocked.papers.run import Run
+from unlocked.planning._shipped import UNFINISHED
+from unlocked.store import integrity, migrations
+
+PARTIAL = ".partial"
+KEPT = ".kept"
+RESTARTS = "does not continue"  # in every line about a checkpoint that is not used
+CUT_SHORT = "reached the deadline in an evaluation"
+
+
+@dataclass(frozen=True)
+class Saved:
+    """A checkpoint, with the settings and the summary of its run so far. Earlier versions stored no settings."""
+
+    path: Path
+    settings: dict[str, Any] | None
+    summary: dict[str, Any]
+
+    @property
+    def gradients(self) -> int:
+        return int(self.summary["counts"]["gradients"])
+
+    @property
+    def rank(self) -> tuple[int, bool]:
+        """Larger for the better state to go on from: the later one, and of two at the same step the exact one."""
+        return self.gradients, not self.summary.get("small")
+
+    def fits(self, run: Run) -> bool:
+        """Return whether today's code may continue it."""
+        return run.runtime.reuse != "same_code" or history.gives_same_results(self.summary["provenance"], run)
+
+    def read_rows(self) -> list[dict[str, Any]]:
+        """Return the history, which ends with the training loss since the last evaluation."""
+        return list(_read_progress(self.path, line=1))
+
+
+def checkpoint_name(path: Path) -> str:
+    """Return the name of a checkpoint file, which contains a digest of its content."""
+    return f"checkpoint-{integrity.hash_file(path)[:32]}.pt"
+
+
+def list_checkpoints(folder: Path) -> list[Path]:
+    """Return all checkpoints of the run whose record belongs in `folder`."""
+    return [path for ending in (PARTIAL, KEPT) for path in sorted(Path(f"{folder}{ending}").glob("checkpoint-*.pt"))]
+
+
+def list_saved(folder: Path) -> list[Saved]:
+    """Return those checkpoints of a run that can be read, the best first."""
+    found = []
+    for path in list_checkpoints(folder):
+        with suppress(Exception):  # a damaged file can raise anything, and the training will name it
+            found.append(Saved(path, **_read_progress(path, line=0)))
+    return sorted(found, key=lambda saved: saved.rank, reverse=True)
+
+
+def locate_progress(checkpoint: Path) -> Path:
+    return checkpoint.with_name(f"progress-{checkpoint.stem.removeprefix('checkpoint-')}.jsonl")
+
+
+def write_progress(checkpoint: Path, state: Mapping[str, Any]) -> None:
+    """Write the file beside a checkpoint, given the checkpoint's content."""
+    text = "".join(f"{json.dumps(part)}\n" for part in _extract_progress(state))
+    atomically(locate_progress(checkpoint), lambda path: path.write_text(text))
+
+
+def _extract_progress(state: Mapping[str, Any]) -> tuple[Any, Any]:
+    return {"settings": state["settings"], "summary": state["summary"]}, state["rows"] + state["latest"]
+
+
+def _read_progress(checkpoint: Path, line: int) -> Any:
+    with suppress(OSError, ValueError), locate_progress(checkpoint).open() as file:
+        return json.loads([file.readline() for _ in range(line + 1)][-1])
+    return _extract_progress(load_state(checkpoint))[line]
+
+
+def load_state(checkpoint: Path) -> dict[str, Any]:
+    """Return the content of a checkpoint of any release. Its tensors are read only when they are used."""
+    import torch
+
+    stored = torch.load(checkpoint, map_location="cpu", weights_only=True, mmap=True)
+    return migrations.upgrade_checkpoint(stored, checkpoint, "")
+
+
+def move_checkpoint(checkpoint: Path, ending: str) -> Path:
+    """Move a checkpoint into its run's folder with this ending, and return its new path."""
+    folder = checkpoint.parent.with_suffix(ending)
+    if folder != checkpoint.parent:
+        folder.mkdir(exist_ok=True)
+        for path in filter(Path.exists, (checkpoint, locate_progress(checkpoint))):
+            path.replace(folder / path.name)
+    return folder / checkpoint.name
+
+
+def explain_unused(saved: Saved, run: Run, other_images: bool = False) -> str:
+    """Return a line that says why a checkpoint is not used, where it is kept, and how to go on with it."""
+    made = saved.summary["provenance"]
+    if other_images:
+        reason = f"other images (checksum {made['data']['checksum'][:8]})"
+        advice = "set data_root to the folder with those"
+    else:
+        reason = "other code"
+        advice = "add reuse=same_config" + (f", or check out commit {made['commit'][:8]}" if made["commit"] else "")
+    return (
+        f"{run.id} {RESTARTS} its checkpoint ({describe_progress(run, saved.gradients)}), which is from {reason} and "
+        f"is kept in {saved.path.parent.with_suffix(KEPT)}. To go on with it, {advice}"
+    )
+
+
+def count_gradients(run: Run) -> int:
+    """Return the gradients of the whole run, and at least one."""
+    return max(1, getattr(run, "total_gradients", 1))
+
+
+def find_pause(run: Run) -> int | None:
+    """Return the gradients after which `until` pauses a run; None if it ends before, or has no epochs."""
+    epochs = run.get("optim.epochs")
+    if run.runtime.until is None or epochs is None:
+        return None
+    pause = max(1, round(count_gradients(run) * run.runtime.until / epochs))
+    return pause if pause < count_gradients(run) else None
+
+
+def describe_progress(run: Run, gradients: int) -> str:
+    """Return how far a run has come, e.g. `epoch 12 of 100`. It is never rounded up to the end."""
+    if (epochs := run.get("optim.epochs")) is None:
+        return UNFINISHED
+    epoch = epochs * gradients / count_gradients(run)
+    return f"epoch {min(float(f'{epoch:.3g}'), math.ceil(100 * epochs - 1) / 100):g} of {epochs:g}"

@@ -1,0 +1,60 @@
+"""Tests the weights of a finished run again."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from unlocked._plugins import load_plugins
+from unlocked.errors import DataError, choose
+from unlocked.planning import gpus
+from unlocked.store import record
+from unlocked.store._weights import load_model
+from unlocked.training import runner
+from unlocked.vision.evaluate import accuracy_and_loss
+
+_RUNTIME = ("device", "threads", "data_root", "verify_data")
+
+
+def find_record(name: str, results: Path) -> Path:
+    """Return the folder of a run, given its id or that folder."""
+    if "/" in name or (Path(name) / "summary.json").is_file():
+        return Path(name)
+    for folder in (parent / name for parent in sorted(results.glob("*/*"))):
+        if folder.is_dir() or record.partial_folder(folder).is_dir():
+            return folder
+    raise DataError(f"{results} has no run {name}: give a run's id and --results, or the folder of its record")
+
+
+def evaluate_run(folder: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
+    """Return accuracy and loss of a run's weights on its test set, beside the recorded ones."""
+    load_plugins(runtime.get("plugins", ""))
+    changes = {choose("runtime", key, _RUNTIME): value for key, value in runtime.items() if key != "plugins"}
+    model = load_model(folder)
+    one = record.load(folder)
+    usual: dict[str, Any] = {"data_root": one.run.runtime.data_root, "verify_data": one.run.runtime.verify_data}
+    run = replace(one.run, runtime=type(one.run.runtime)(**usual | changes)).with_local_data()
+    if run.device != "cpu":
+        gpus.refuse_unusable(run, 1)
+    runner.prepare_torch(run)
+    data = runner.load_data(runner.data_key(run))
+    assert data is not None
+    accuracy, loss = accuracy_and_loss(model.to(run.device), data.test)
+    return {
+        "run": one.run_id,
+        "images": len(data.test),
+        "same_data": data.checksum == one.summary["provenance"]["data"]["checksum"],
+        "test_accuracy": accuracy,
+        "test_loss": loss,
+        "recorded_test_accuracy": one.summary["metrics"]["test_accuracy"],
+    }
+
+
+def format_evaluation(result: Mapping[str, Any]) -> str:
+    copy = "" if result["same_data"] else ", on another copy of the data set"
+    return (
+        f"{result['run']}: test accuracy {100 * result['test_accuracy']:.2f} % on {result['images']} images "
+        f"(recorded: {100 * result['recorded_test_accuracy']:.2f} %{copy})"
+    )

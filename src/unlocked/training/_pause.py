@@ -1,0 +1,59 @@
+"""When a training pauses: after the epochs of `until`, or at a deadline."""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from unlocked.papers.base import evaluation_points
+from unlocked.papers.run import Run
+from unlocked.store._unfinished import count_gradients, find_pause
+
+GRACE = 30.0  # seconds by which an evaluation may pass the deadline, and that its interruption may cost
+
+
+class Overdue(BaseException):
+    """Ends an evaluation at any point, as `KeyboardInterrupt` would."""
+
+
+class Pause:
+    """The limits of a training. `deadline` is a value of `time.time()`."""
+
+    def __init__(self, run: Run, deadline: float | None) -> None:
+        self.deadline = deadline
+        self.gradients = find_pause(run)
+        self._awaits_evaluation = self.gradients is not None and self.gradients in evaluation_points(
+            count_gradients(run), run["evaluation.points"]
+        )
+
+    def is_due(self, gradients: int, is_evaluated: bool) -> bool:
+        """Return whether to pause now. If `until` falls on an evaluation, that comes first."""
+        is_reached = self.gradients is not None and gradients >= self.gradients
+        if is_reached and (is_evaluated or not self._awaits_evaluation or gradients != self.gradients):
+            return True
+        return has_passed(self.deadline)
+
+    @contextmanager
+    def limit_evaluation(self) -> Iterator[None]:
+        """Raise `Overdue` in code that still runs `GRACE` after the deadline."""
+        if self.deadline is None:
+            yield
+            return
+
+        def interrupt(*_: object) -> None:
+            raise Overdue
+
+        handler = signal.signal(signal.SIGALRM, interrupt)
+        seconds = min(max(self.deadline - time.time(), 0) + GRACE, 1e8)  # macOS refuses longer timers
+        timer = signal.setitimer(signal.ITIMER_REAL, seconds)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, *timer)
+            signal.signal(signal.SIGALRM, handler)
+
+
+def has_passed(deadline: float | None) -> bool:
+    return deadline is not None and time.time() >= deadline

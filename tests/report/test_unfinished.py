@@ -1,0 +1,147 @@
+"""Tests what the catalogue, tables, figures, the page and W&B make of unfinished runs, here and shipped."""
+
+import json
+import shutil
+from dataclasses import replace
+
+import pandas as pd
+import pytest
+
+from comparison import of_other_code
+from scales import read_plan
+from unlocked import cli
+from unlocked.planning import _shipped
+from unlocked.planning._selection import select_cells
+from unlocked.planning.plan import Plan
+from unlocked.report import _cells, build, gallery, html, runs_table
+from unlocked.report.sources import FIGURES, Sources, show
+from unlocked.store import archive
+from unlocked.store._catalogue import Catalogue
+from unlocked.tracking import reports
+from unlocked.training import runner
+from unlocked.workflow._choice import Request, choose_runs, share_cores
+from unlocked.workflow.rules import Setup
+
+SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=4"]
+SMALL += ["acid.training.data.train_limit=128", "acid.training.evaluation.points=4"]
+ITEMS = ["acid_table_4", "acid_figure_4", "acid_agreement"]
+RING = "acid_table_4 graph=ring workers=4"
+
+
+@pytest.fixture(scope="module")
+def plan():
+    return Plan("quick", SMALL, {"wandb": "disabled"}, ITEMS)
+
+
+@pytest.fixture(scope="module")
+def runs(plan):
+    """The baseline's two seeds, then those of A²CiD²."""
+    return [plan.runs[name] for one in select_cells(plan, RING) for name in one.runs]
+
+
+def train(run, results, until=None):
+    runner.train([replace(run, runtime=replace(run.runtime, until=until))], results)
+
+
+@pytest.fixture
+def sources(plan, runs, results, tmp_path):
+    for run, until in zip(runs, (None, 1, 3), strict=False):
+        train(run, results, until)
+    return Sources(plan, results, tmp_path / "figures")
+
+
+def draw(sources, name):
+    item = sources.plan.item(name)
+    context = build._gather_context(item, sources)
+    return build.draw_item(item, context), context
+
+
+def test_the_catalogue_knows_each_state(sources, runs, plan):
+    entries = [sources.catalogue.look_up(run.id) for run in runs]
+    assert [entry.state for entry in entries] == ["finished", "unfinished", "unfinished", "missing"]
+    assert all(entry.place.exists() for entry in entries[:3])
+    of_other_code(entries[0].place)
+    assert Catalogue(plan, sources.results).look_up(runs[0].id).state == "stale"
+    train(runs[0], sources.results, 1)
+    assert replace(sources).frames.runs.empty  # the stale value is not shown for the new training
+
+
+@pytest.mark.parametrize("is_shipped", [False, True])
+def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
+    accuracy = 100 * sources.records[0].summary["metrics"]["test_accuracy"]
+    if is_shipped:
+        runs_table.write(sources, sources.table_of_runs)
+        shutil.rmtree(sources.results)
+        sources = replace(sources)
+    baseline, acid = _cells.list_cells(sources, RING)
+    assert (baseline["ours"], baseline["runs"], baseline["unfinished"]) == (accuracy, 1, "epoch 1 of 4")
+    assert (acid["ours"], acid["runs"], acid["unfinished"]) == (None, 0, "epoch 3 of 4")
+    assert "another seed at epoch 1 of 4" in _cells.format_cells(sources, [baseline, acid], RING)
+    table, context = draw(sources, "acid_table_4")
+    assert [row[1] for row in table.rows[-2:]] == [f"{accuracy:.1f}", "epoch 3 of 4"]
+    assert "Unfinished, and in no mean or final value: 2 runs" in context.caption
+    assert draw(sources, "acid_agreement")[0].numbers["runs"].sum() == 1
+    lines = draw(sources, "acid_figure_4")[0].canvas.axes[0].lines
+    ends = {line.get_label().partition("unfinished: ")[2]: max(line.get_xdata()) for line in lines}
+    assert ends == {"": 4, "seed 1 at epoch 1 of 4)": 1, "seed 0 at epoch 3 of 4)": 3}
+    assert [*sources._gather([*sources.plan.runs], False)[0].runs.index] == [runs[0].id]  # what verdicts read
+    assert "unfinished: epoch 3 of 4" in {*html.list_of_runs("acid", sources)["Status"]}
+    assert sources.mirrored[runs[2].id].summary["status"] == "unfinished"
+    assert f"{runs[2].id}, epoch 3 of 4" in reports.write(sources)[0].read_text()
+
+
+def test_unfinished_runs_come_first_and_cost_what_is_left(sources, runs, plan):
+    choice = choose_runs(plan, sources.catalogue, Request(hours=1))
+    assert {*list(choice.runs)[:2]} == {runs[1].id, runs[2].id}
+    assert choice.seconds[runs[2].id] - 0.5 == pytest.approx((choice.seconds[runs[3].id] - 0.5) / 4)
+    limited = Plan("quick", SMALL, {"until": 2}, ITEMS)
+    assert [*choose_runs(limited, Catalogue(limited, sources.results), Request(RING)).runs] == [runs[1].id, runs[3].id]
+
+
+@pytest.mark.parametrize(
+    ("seeds", "cores", "threads"), [("0", 4, [4]), ("0,1", 5, [2, 2]), ("0,1", 3, []), ("0", 1, [])]
+)
+def test_long_runs_get_idle_cores(seeds, cores, threads, results):
+    plan = read_plan("paper")
+    choice = choose_runs(plan, Catalogue(plan, results, results), Request(f"acid published=93.08 seed={seeds}"))
+    assert [*share_cores(choice, choice.runs, cores).threads.values()] == threads
+
+
+@pytest.mark.parametrize("name", ["acid_doubled_rate", "acid_conditions"])
+def test_an_item_that_waits_for_runs_says_so(sources, name):
+    words = ["item", name, "--set", *SMALL, "--results", str(sources.results), "--figures", str(sources.figures)]
+    assert cli.main(words) == 2
+    assert cli.main([*words, "--pending"]) == 0
+    (about,) = sources.figures.rglob("*.json")
+    assert json.loads(about.read_text())["caption"].startswith("Not drawn yet: it waits for")
+
+
+def test_shipping_adds_files_and_rewrites_no_archive(sources, runs, monkeypatch, tmp_path):
+    monkeypatch.setattr(_shipped, "PARTIAL", sources.figures)
+    table = runs_table.write(sources, sources.table_of_runs)
+    first = sources.shipped_runs.read_bytes()
+    assert b"checkpoint" not in first
+    train(runs[1], sources.results)
+    for _ in range(2):
+        runs_table.write(replace(sources), table)
+    assert sources.shipped_runs.read_bytes() == first
+    assert [archive.list_ids(path) for path in sources.packs[1:]] == [{runs[1].id}]
+    assert sorted(pd.read_csv(table)["status"]) == ["completed", "completed", "unfinished"]
+    fresh = replace(sources, results=tmp_path / "fresh")
+    assert [one.run_id for one in fresh.finished] == [runs[0].id, runs[1].id]
+    assert runs_table.restore(fresh).endswith("1 left out, unfinished and without a state")
+    assert len(replace(fresh).records) == 2
+
+
+def test_training_a_cell_leaves_the_shipped_files_alone(results, monkeypatch):
+    monkeypatch.chdir(FIGURES.parent)
+    settings = {"scale": "photographs", "results": str(results), "data_root": str(results), "cells": "acid_table_5"}
+    setup = Setup.read_or_exit(settings)
+    assert (setup.figures, setup.packs_runs) == (results / "figures", False)
+    drawn, other = map(setup.plan.item, ("acid_table_5", "acid_table_4"))
+    build.build(drawn, setup.plan, results, setup.figures)
+    for figures in (FIGURES, setup.figures):
+        sources = Sources(setup.plan, results, figures)
+        assert show(drawn, sources)["downloads"][0][1].is_relative_to(results)
+        assert show(other, sources)["downloads"][0][1].is_relative_to(FIGURES)
+        assert (FIGURES / f"{gallery.link_item(drawn, sources, '.')}.md").resolve().is_relative_to(results.resolve())
