@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 TUNSETIFF = 0x400454CA
 PLAIN_FRAMES = 0x1002  # IFF_TAP | IFF_NO_PI
-LONGEST = 2048  # bytes of a frame
+LONGEST = 2**16  # bytes of a frame
 End = tuple[str, str]  # namespace and device
 
 

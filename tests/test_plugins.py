@@ -1,6 +1,8 @@
 """Tests plugins and the setting `compare`. `test_wheel.py` follows the manual's page on them."""
 
+import copy
 import json
+import random
 import runpy
 import shutil
 import subprocess
@@ -11,17 +13,25 @@ from pathlib import Path
 import pandas as pd
 import pytest
 import torch
+from torch import nn
+from torch.nn.functional import cross_entropy
+from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
+from comparison import assert_same_record
 from unlocked import _plugins, cli, registry
 from unlocked.errors import SettingError
+from unlocked.forward_gradient import ForwardGradient, Method, guesses
 from unlocked.gossip import rules
+from unlocked.gossip.schedule import levels
 from unlocked.items import latex
+from unlocked.papers.acid import common
+from unlocked.planning import config
 from unlocked.planning._selection import select_cells
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
 from unlocked.store import integrity, record
 from unlocked.training import runner
-from unlocked.vision import auxiliary, blocks, networks  # noqa: F401 - their registries are restored
+from unlocked.vision import auxiliary, blocks, models, networks  # noqa: F401 - their registries are restored
 
 HEAD = """
 import functools, threading, networkx, torch
@@ -193,9 +203,19 @@ def make(shift, power):
 guesses.register(guesses.Guess("own", label="mine", function=make(0.5, Power(3)), trains_heads=True))
 ---
 import torch
-def squash(g): return torch.tanh(g)
+def squash(g): return torch.tanh(g).clamp(min=0)
 """
-EDITS = {"2.0": "3.0", "-7": "-8", "0.5": "0.6", "(3)": "(5)", "**": "*", "tanh": "sin", "=9": "=8", "True": "False"}
+EDITS = {
+    "2.0": "3.0",
+    "-7": "-8",
+    "0.5": "0.6",
+    "(3)": "(5)",
+    "**": "*",
+    "tanh": "sin",
+    "=9": "=8",
+    "(min=": "(max=",
+    "True": "False",
+}
 HARMLESS = {
     "# comment": "\n\n# other",
     '"mine"': '"x", colour="#000000"',
@@ -231,7 +251,7 @@ def test_a_script_that_registers_again_trains_again(capsys):
 
 
 @pytest.mark.parametrize("method", ["baseline", "acid"])
-@pytest.mark.parametrize("read", ["event", "start"])
+@pytest.mark.parametrize("read", ["event", "start", "stored"])
 def test_the_papers_rules_equal_the_engine(method, read, tiny_run, trained):
     rules.register("own")(type("Own", (rules.RULES[method],), {}))
     ours, engine = (trained(tiny_run(method=name, gradient_read=read)).summary for name in ("own", method))
@@ -327,3 +347,217 @@ def test_the_processes_of_a_run_load_the_plugin():
     plan = plan_of(KINDS[f"{RING} with graph=own"][0], f"{RING} with graph=own engine=processes")
     ((_, added),) = list_pairs(plan)
     assert runner.train([added], Path("results")) == [added.id]
+
+
+# Generated modules, rules and guesses against loops of plain torch
+
+
+class Centred(nn.Module):
+    """Replaces its buffer instead of changing it."""
+
+    def __init__(self):
+        super().__init__()
+        self.register_buffer("mean", torch.zeros(()))
+
+    def forward(self, x):
+        if self.training:
+            self.mean = (self.mean + x.detach().mean()) / 2
+        return x - self.mean
+
+
+def draw_layers(seed, make_linear, make_norm):
+    """Return layers of which some are shared, frozen, random, hooked or stateful."""
+    draws = random.Random(seed)
+    hooked = make_linear()
+    hooked.register_forward_hook(lambda _, __, outputs: 2 * outputs)
+    layers = [make_linear(), nn.ReLU()] * 2 + [make_linear().requires_grad_(False), hooked]
+    layers += [nn.Dropout(0.3), make_norm(), Centred()] * (seed % 2)
+    return draws.sample(layers, len(layers))
+
+
+class Optimistic(rules.Rule):
+    """Keeps what it is given, and changes it in place."""
+
+    def __init__(self, x, graph, rate, rank, weight=0.0):
+        self.x, self.before, self.weight = x, torch.zeros_like(x), weight
+        graph.remove_node(0)
+
+    def descend(self, direction, lr):
+        self.x -= lr * (direction + self.weight * (direction + self.before))
+        self.before = direction.neg_()
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_gossip_with_a_generated_model_and_rule_equals_plain_torch(seed, tiny_run, data_of):
+    def build(classes, *_):
+        layers = draw_layers(seed, lambda: nn.Linear(8, 8), lambda: nn.BatchNorm1d(8))
+        return nn.Sequential(nn.Flatten(), nn.Linear(64, 8), *layers, nn.Linear(8, classes))
+
+    models.register("own")(build)
+    rules.register("own")(Optimistic)
+    weight = seed // 2 / 4
+    settings = {"model.name": "own", "optim.schedule": "constant", "optim.epochs": 0.3, "optim.weight_decay": 0.1}
+    run = tiny_run(settings | ({"method": "own", "options.weight": weight} if weight else {"method": "baseline"}))
+    training = runner.build_training(run, data := data_of(run))
+    torch.manual_seed(0)
+    list(training.advance(0, 0))
+
+    nets = [common.build_model(run, data) for _ in range(4)]
+    groups = [[{"params": [p], "weight_decay": 0.1 * (p.ndim > 1)} for p in net.parameters()] for net in nets]
+    optimisers = [torch.optim.SGD(own, run.optim.lr, 0.9) for own in groups]
+    steps, moves, events = [0] * 4, [0] * 4, training.events
+    torch.manual_seed(0)
+    for computing, talking in levels(events, training.cuts[0]):
+        for pair in zip(events.i[talking], events.j[talking], strict=True):
+            mean = sum(parameters_to_vector(nets[i].parameters()) for i in pair) / 2
+            for i in pair:
+                vector_to_parameters(mean.clone(), nets[i].parameters())
+        for i in events.i[computing].tolist():
+            images, labels = training.streams.batches(data, [i], [steps[i]])
+            before = parameters_to_vector(nets[i].parameters())
+            optimisers[i].zero_grad()
+            cross_entropy(nets[i](images[0]), labels[0]).backward()
+            optimisers[i].step()
+            move = parameters_to_vector(nets[i].parameters()) - before
+            vector_to_parameters(before + move + weight * (move - moves[i]), nets[i].parameters())
+            steps[i], moves[i] = steps[i] + 1, move
+    torch.testing.assert_close(training.engine.x, torch.stack([parameters_to_vector(net.parameters()) for net in nets]))
+    torch.testing.assert_close(training.networks.statistics, [dict(net.named_buffers()) for net in nets])
+
+
+FORWARD = {"paper": "forward_gradient", "data.name": "digits", "data.train_limit": 64, "data.test_limit": 16}
+FORWARD |= {"optim.batch_size": 16, "optim.epochs": 2, "optim.schedule": "constant", "runtime.wandb": "disabled"}
+FORWARD |= {"measure.batches": 1, "measure.batch_size": 8, "evaluation.points": 2, "model.name": "own"}
+FORWARD |= {"guess": "own", "space": "activity", "auxiliary": "linear"}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_generated_blocks_and_guesses_equal_plain_torch(seed, data_of):
+    def build(channels, _):
+        layers = draw_layers(seed, lambda: nn.Conv2d(4, 4, 1), lambda: nn.BatchNorm2d(4))
+        return [nn.Sequential(nn.Conv2d(channels, 4, 3), *layers[:3]), nn.Sequential(layers[0], *layers[3:])]
+
+    def function(gradient, block):
+        guess = gradient + block.state.get("before", 0) * seed
+        block.state["before"] = gradient.mul_(block.outputs.cos_())
+        return guess
+
+    blocks.register("own")(build)
+    guesses.register(guesses.Guess("own", function=function, takes_block=True, trains_heads=True))
+    run = config.run_from(FORWARD | {"target": ("global", "local")[seed // 2]})
+    training = runner.build_training(run, data_of(run))
+    net = copy.deepcopy(training.net)
+    torch.manual_seed(0)
+    list(training.advance(0, 0))
+
+    optimiser = torch.optim.SGD(net.parameters(), run.optim.lr, 0.9, weight_decay=run.optim.weight_decay)
+    before = 0
+    torch.manual_seed(0)
+    for images, labels in map(training.batch, range(4)):
+        optimiser.zero_grad()
+        outputs = net.blocks[0](images)
+        local, whole = (outputs.detach().requires_grad_() for _ in range(2))
+        cross_entropy(net.auxiliaries[0](local), labels).backward()
+        cross_entropy(net.auxiliaries[1](net.blocks[1](whole)), labels).backward()
+        guess, before = local.grad + before * seed, local.grad * outputs.detach().cos()
+        target = (whole, local)[seed // 2].grad
+        outputs.backward(guess * (target * guess).sum((1, 2, 3), True) / guess.square().sum((1, 2, 3), True))
+        optimiser.step()
+    torch.testing.assert_close([*training.net.parameters()], [*net.parameters()], atol=1e-4, rtol=1e-3)
+
+
+@pytest.mark.parametrize(("target", "space"), [("global", "activity"), ("global", "weight"), ("local", "activity")])
+def test_the_example_is_direct_feedback_alignment(target, space):
+    runpy.run_path(ROOT / "examples" / "my_feedback.py")
+    layers = [nn.Sequential(nn.Linear(5, 5), nn.Tanh()) for _ in range(3)]
+    first, net = (
+        ForwardGradient(layers, [nn.Linear(5, 3) for _ in layers], Method(target, "dfa", space)) for _ in "12"
+    )
+    inputs, labels = torch.randn(7, 5), torch.arange(7) % 3
+    first.backward(inputs, labels)
+    net.load_state_dict(first.state_dict())
+    net.backward(inputs, labels)
+    error = (net(inputs).softmax(1) - torch.eye(3)[labels]).detach() / 7
+    for layer, state in zip(layers[:2], first.guess_states.states, strict=False):
+        outputs = layer(inputs).detach()
+        torch.testing.assert_close(layer[0].weight.grad, (error @ state["matrix"] * (1 - outputs**2)).T @ inputs)
+        inputs = outputs
+
+
+REMEMBERS = """
+import random, numpy
+FEEDBACK, CALLS, OWN = {}, 0, (torch.Generator().manual_seed(1), numpy.random.default_rng(1), random.Random(1))
+class Mean:
+    last = None
+    def __call__(self, g):
+        self.mean = getattr(self, "mean", 0) + g
+        Mean.last = g.mean() if Mean.last is None else Mean.last + g.mean()
+        return self.mean + Mean.last
+def make(mean):
+    total = 0.0
+    def guess(g, kept=[]):
+        global CALLS
+        nonlocal total
+        CALLS += 1
+        total += random.random() + numpy.random.rand() + OWN[1].random() + OWN[2].random()
+        kept.append(torch.rand((), generator=OWN[0]))
+        weights = FEEDBACK.setdefault(g.shape[1:], torch.rand(g.shape[1:]))
+        return (weights * (total + CALLS + sum(kept))).sin() * mean(g.mean(0)) + g
+    return guess
+guesses.register(guesses.Guess("own", function=make(Mean()), trains_heads=True))
+blocks.register("own")(lambda channels, _: [nn.Conv2d(channels, 4, 3), nn.Sequential(nn.Dropout(), nn.Conv2d(4, 4, 1))])
+"""
+
+
+def test_what_a_plugin_remembers_starts_anew_and_is_in_the_checkpoint(forget):
+    def train(place, *changes, is_new_process=True):
+        if is_new_process:
+            forget()
+            _plugins.load_plugins("mine.py")
+        runs = [config.run_from(FORWARD | own) for own in changes]
+        runner.train(runs, Path(place))
+        return integrity.folder_of(Path(place), runs[-1])
+
+    Path("mine.py").write_text(HEAD + REMEMBERS)
+    alone = record.load(train("alone", {}))
+    assert sys.modules["mine"].CALLS == 8
+    assert_same_record(record.load(train("after", {"seed": 1}, {}, is_new_process=False)), alone)
+    train("paused", {"runtime.until": 0.75})
+    continued = record.load(train("paused", {}))
+    assert continued.summary["provenance"]["resumed"] == 1
+    assert_same_record(continued, alone)
+    unmeasured = record.load(train("alone", {"measure.batches": 0}))
+    assert unmeasured.summary["metrics"].items() <= alone.summary["metrics"].items()
+
+
+def test_files_and_variables_that_a_plugin_reads_count(monkeypatch):
+    body = "lambda g: g * float(open('factor').read()) * float(os.environ['FACTOR'])"
+    exec(f"import os\n{HEAD}guesses.register(guesses.Guess('own', function={body}))", {})
+    codes = []
+    for file, variable in ("11", "21", "12", "11"):
+        Path("factor").write_text(file)
+        monkeypatch.setenv("FACTOR", variable)
+        codes.append(config.run_from(FORWARD | {"model.name": "resnet18_8"}).code)
+    assert [codes.index(code) for code in codes] == [0, 1, 2, 0]
+
+
+def test_an_edited_method_does_not_show_its_predecessors_value(forget):
+    compare = f"{RING} with method=own"
+    stem = train_and_draw(plan_of(KINDS[compare][0], compare))
+    forget()
+    plan_of(KINDS[compare][0].replace("x * 1", "x * 2"), compare)
+    assert (
+        cli.main(["item", "acid_table_4", "--set", *SHORT, "--runtime", "plugins=mine.py", f"compare={compare}"]) == 0
+    )
+    assert json.loads(stem.with_suffix(".json").read_text())["table"]["rows"][-1][:2] == ["‡ own", "not run"]
+
+
+@pytest.mark.parametrize(
+    ("change", "says"), [({"wieght": 1}, "own takes weight"), ({"weight": "x"}, "a finite number")]
+)
+def test_a_rules_options_are_checked_and_part_of_its_id(change, says, tiny_run, config_file):
+    rules.register("own")(Optimistic)
+    with pytest.raises(SettingError, match=says):
+        tiny_run({f"options.{key}": value for key, value in change.items()}, method="own")
+    one, two = (tiny_run({"options.weight": weight}, method="own") for weight in (0.1, 0.2))
+    assert one.id == config.run_from_file(config_file(two), ["options.weight=0.1"]).id != two.id

@@ -213,9 +213,11 @@ def train(arguments: argparse.Namespace) -> None:
     items |= {run.id: arguments.items for run in runs if arguments.items}
     from unlocked import launcher
     from unlocked.store import integrity
+    from unlocked.training._cards import claim_card
     from unlocked.training.runner import train
 
-    done = train(runs, arguments.results, items, arguments.again, arguments.deadline)
+    with claim_card(runs) as placed:
+        done = train(placed, arguments.results, items, arguments.again, arguments.deadline)
     if (here := launcher.set_rank_variables()) is not None and here.rank:
         return  # only rank 0 reports
     may_pause = [run for run in runs if arguments.deadline or run.runtime.until]
@@ -539,6 +541,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
     if arguments is None:  # called as a program
         paths.use_utf8()
+        os.environ["MPLBACKEND"] = "agg"  # a notebook passes on its own, which this environment may lack
     parsed = parser().parse_args(arguments)
     paths.find_home()
     if arguments is None:  # a program that calls `main` keeps its allocator as it is

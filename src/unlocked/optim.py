@@ -14,8 +14,13 @@ from torch import Tensor, nn
 
 
 def decay_vector(model: nn.Module, weight_decay: float) -> Tensor:
-    """Return the weight decay of each entry of the flat parameter vector (d,): 0 for biases and normalisation."""
-    return torch.cat([torch.full_like(p.detach(), weight_decay * (p.ndim > 1)).flatten() for p in model.parameters()])
+    """Return the weight decay of each entry of the flat parameter vector (d,): 0 for biases, norms and frozen ones."""
+    return torch.cat(
+        [
+            torch.full_like(p.detach(), weight_decay * (p.ndim > 1 and p.requires_grad)).flatten()
+            for p in model.parameters()
+        ]
+    )
 
 
 def momentum_(buffer: Tensor, gradient: Tensor, x: Tensor, decay: Tensor, momentum: float) -> None:
@@ -62,8 +67,11 @@ def step_(
     """
     tensors = list(parameters.values())
     wanted = torch._foreach_add([gradients[name] for name in parameters], tensors, alpha=decay)
-    for name, gradient in zip(parameters, wanted, strict=True):
-        buffers[name] = buffers[name].mul_(momentum).add_(gradient) if name in buffers else gradient
+    directions = dict(zip(parameters, wanted, strict=True))
+    if moving := [name for name in parameters if name in buffers]:
+        torch._foreach_mul_([buffers[name] for name in moving], momentum)
+        torch._foreach_add_([buffers[name] for name in moving], [directions.pop(name) for name in moving])
+    buffers.update(directions)
     torch._foreach_add_(tensors, [buffers[name] for name in parameters], alpha=-lr)
 
 

@@ -88,6 +88,11 @@ def _refusing_replacements() -> Iterator[None]:
         _STRICT.pop()
 
 
+def is_users(kind: str, name: str) -> bool:
+    """Return whether a user has registered this name, so that nothing may be assumed about the code behind it."""
+    return bool(_ORIGINS.get((kind, name)))
+
+
 def _require(kind: str, name: str, condition: object, right: str) -> None:
     """Raise `SettingError` for a registered thing, with the user's file, unless the condition holds."""
     if not condition:

@@ -8,6 +8,7 @@ import re
 import sys
 from pathlib import Path
 
+import framework_laws
 import pytest
 import torch
 from torch import nn
@@ -64,7 +65,7 @@ def in_lightning():
         callback = GossipCallback()
         saver = ModelCheckpoint(folder, "{epoch}", monitor="accuracy", mode="max", save_top_k=-1)
         trainer = lightning.Trainer(devices=1, max_epochs=6, logger=False, callbacks=[callback, saver, *callbacks])
-        trainer.fit(model := Net(), DataLoader(DATASET[RANK::2], 8), **options)
+        trainer.fit(model := Net(), DataLoader(DATASET, 8), **options)
         FINAL.append(flatten(model.parameters()))
         assert callback.averaged == 2
         return trainer, model, callback.gossip.statistics()["steps"]
@@ -112,10 +113,10 @@ def in_transformers():
         return callback.gossip.statistics()["steps"]
 
     follow_guide(model=net(config), dataset=dataset, transformers=transformers)
-    assert train(patience=1 + 2 * RANK) == (16, 32)[RANK]
-    best = [flatten(net.from_pretrained(f"full/{rank}/checkpoint-8").parameters()) for rank in (0, 1)]
+    assert train(patience=1 + 2 * RANK) == (8, 16)[RANK]
+    best = [flatten(net.from_pretrained(f"full/{rank}/checkpoint-4").parameters()) for rank in (0, 1)]
     torch.testing.assert_close(FINAL[-1], sum(best) / 2)
-    assert train(patience=9, resume=True) == 40
+    assert train(patience=9, resume=True) == 20
 
 
 def in_accelerate():
@@ -155,4 +156,5 @@ def in_accelerate():
 if __name__ == "__main__":
     torch.manual_seed(RANK)
     {"lightning": in_lightning, "transformers": in_transformers, "accelerate": in_accelerate}[sys.argv[1]]()
+    framework_laws.check(sys.argv[1], RANK)
     torch.save(flatten(FINAL), f"final-{RANK}")

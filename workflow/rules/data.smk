@@ -13,6 +13,7 @@ rule data:
     resources:
         mem_mb=8000,
         runtime=60,
+        gpu=0,
     params:
         root=flow.as_parameter(plan.runtime.get("data_root", "data")),
     shell:

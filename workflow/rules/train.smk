@@ -68,5 +68,5 @@ use rule train as train_processes with:
 
 
 # A workflow that imports this one may have renamed the rules, or left one out.
-names = map(workflow.modifier.modify_rulename, ("train", "train_processes"))
+names = map(workflow.modifier.modify_rulename, ("train", "train_processes", "data"))
 share_gpu_model(*(workflow.get_rule(name) for name in names if workflow.is_rule(name)))

@@ -1,16 +1,19 @@
 """Fingerprints of what users register. They are made from the objects in memory, so they need no source file.
 
 A function counts by its instructions, defaults and closure, and by the global values that it names. These are followed
-through the user's own modules. Of installed libraries only the names count.
+through the user's own modules. So are the files that it reads and its environment variables, if it spells out their
+names. Of installed libraries only the names count.
 """
 
 from __future__ import annotations
 
 import dis
 import functools
+import hashlib
 import importlib
 import inspect
 import logging
+import os
 import secrets
 import site
 import sys
@@ -26,6 +29,8 @@ from unlocked.fingerprint.normal_form import SHOWN
 
 _LIBRARIES = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
 _PLAIN = (type(None), type(...), bool, int, float, complex, str, bytes)
+_READERS = {"load", "load_file", "safe_load", "loadtxt", "read", "readlines", "read_text", "read_bytes", "read_csv"}
+UNREADABLE = "?"  # starts the random digest of what has no fingerprint
 say_once = functools.cache(say)
 
 
@@ -38,16 +43,38 @@ def digest_entry(entry: registry._Entry) -> str:
         return fingerprint.digest(*_Reader(entry.file).read(value))
     except Exception as error:
         say_once(f"{entry} has no fingerprint ({named(error)}), so its runs are trained anew at every call")
-        return secrets.token_hex(8)
+        return UNREADABLE + secrets.token_hex(8)
 
 
-def _list_instructions(code: CodeType) -> Iterator[dis.Instruction]:
-    """Yield the instructions of a function and of those defined inside it."""
+def list_instructions(code: CodeType) -> Iterator[tuple[str, Any]]:
+    """Yield the operations of a function and of those defined inside it, each with its argument."""
+    yield "ARGUMENTS", (code.co_varnames, code.co_argcount, code.co_kwonlyargcount, code.co_exceptiontable)
     for instruction in dis.get_instructions(code):
         if isinstance(instruction.argval, CodeType):
-            yield from _list_instructions(instruction.argval)
+            yield from list_instructions(instruction.argval)
+        elif instruction.opcode in dis.hasconst:  # Python 3.11 does not look up the names of keyword arguments
+            yield instruction.opname, code.co_consts[instruction.arg or 0]
         elif instruction.opname != "NOP":
-            yield instruction
+            yield instruction.opname, instruction.argval
+
+
+def is_library(module: str | None, file: str) -> bool:
+    """Return whether a module is not the user's. `file` is the user's, even if it is installed."""
+    top = str(module).partition(".")[0]
+    if top == "unlocked" or top in sys.builtin_module_names:
+        return True
+    path = str(getattr(sys.modules.get(top), "__file__", None) or getattr(sys.modules.get(str(module)), "__file__", ""))
+    return top != "__main__" and path.startswith(_LIBRARIES) and not file.startswith(path.removesuffix("__init__.py"))
+
+
+def _read_outside(names: list[str], used: list[Any]) -> Iterator[str]:
+    """Yield what a function with these names and values may read from files and from the environment."""
+    for text in (os.fspath(part) for part in (*names, *used) if isinstance(part, (str, os.PathLike))):
+        if not _READERS.isdisjoint(names) and os.path.isfile(text):
+            with open(text, "rb") as file:
+                yield hashlib.file_digest(file, "sha256").hexdigest()
+        if not {"environ", "getenv"}.isdisjoint(names) and text in os.environ and text != "_":
+            yield os.environ[text]
 
 
 class _Reader:
@@ -58,17 +85,7 @@ class _Reader:
         self._seen: dict[int, tuple[int, object]] = {}  # the object is kept so that its id stays its own
 
     def _is_library(self, module: str | None) -> bool:
-        top = str(module).partition(".")[0]
-        if top == "unlocked" or top in sys.builtin_module_names:
-            return True
-        path = str(
-            getattr(sys.modules.get(top), "__file__", None) or getattr(sys.modules.get(str(module)), "__file__", "")
-        )
-        return (
-            top != "__main__"
-            and path.startswith(_LIBRARIES)
-            and not self._file.startswith(path.removesuffix("__init__.py"))
-        )
+        return is_library(module, self._file)
 
     def read(self, value: Any) -> Iterator[str]:
         if type(value) in _PLAIN:
@@ -100,22 +117,31 @@ class _Reader:
                 name: part for name, part in members.items() if name[:2] != "__" or inspect.isfunction(part)
             }
         code = value.__code__
-        instructions = tuple((step.opname, step.argval) for step in _list_instructions(code))
+        instructions = tuple(list_instructions(code))
         names = [name for operation, name in instructions if isinstance(name, str)]
         used = [
             value.__globals__.get(name) for operation, name in instructions if operation in ("LOAD_GLOBAL", "LOAD_NAME")
         ]
         used += [importlib.import_module(name) for operation, name in instructions if operation == "IMPORT_NAME"]
         used += [cell.cell_contents for cell in value.__closure__ or ()]
+        if not {"globals", "eval", "exec"}.isdisjoint(
+            name for operation, name in instructions if operation == "LOAD_GLOBAL"
+        ):
+            used += [part for name, part in value.__globals__.items() if not name.startswith("__")]
+        used += [*_read_outside(names, [*used, *(value.__defaults__ or ())])]
         members_used = tuple(self._select_members(part, names) for part in used)
-        return instructions, code.co_varnames, value.__defaults__, value.__kwdefaults__, vars(value), members_used
+        return instructions, value.__defaults__, value.__kwdefaults__, vars(value), members_used
 
     def _select_members(self, value: Any, names: list[str]) -> Any:
         """Return those members of a user's module that have one of these names; any other value as it is."""
         if not isinstance(value, ModuleType) or self._is_library(value.__name__):
             return value
-        found = {name: vars(value)[name] for name in names if name in vars(value)}
-        return {name: self._select_members(part, [n for n in names if n != name]) for name, part in found.items()}
+        wanted = [name for name in vars(value) if not name.startswith("__")] if "getattr" in names else names
+        found = {name: vars(value)[name] for name in wanted if name in vars(value)}
+        return {
+            name: self._select_members(part, [n for n in names if n not in (name, "getattr")])
+            for name, part in found.items()
+        }
 
     def _split_value(self, value: Any) -> tuple[Any, ...]:
         """Return the parts of any other object. Raises an error for those that cannot be pickled."""

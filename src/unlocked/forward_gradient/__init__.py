@@ -3,6 +3,7 @@
 - `Method` describes a gradient estimator.
 - `estimate` computes the estimate for one batch.
 - `ForwardGradient` wraps a net and writes the estimate to `.grad`.
+- `Stage` does the same for some blocks of a net, in a process of their own.
 - `reference.estimate` is the same estimator in its simplest form.
 
 Names are imported on first use, so that settings can be read without importing torch.
@@ -14,6 +15,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from unlocked.forward_gradient._stage import Stage
     from unlocked.forward_gradient.earlier import estimate
     from unlocked.forward_gradient.estimator import Estimate
     from unlocked.forward_gradient.guesses import Guess
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
     from unlocked.forward_gradient.projection import project
     from unlocked.forward_gradient.targets import Target
 
-__all__ = ["Estimate", "ForwardGradient", "Guess", "Method", "Target", "estimate", "project", "split"]
+__all__ = ["Estimate", "ForwardGradient", "Guess", "Method", "Stage", "Target", "estimate", "project", "split"]
 
 _PLACES = {
     "Estimate": "estimator",
@@ -30,6 +32,7 @@ _PLACES = {
     "ForwardGradient": "module",
     "Guess": "guesses",
     "Method": "method",
+    "Stage": "_stage",
     "Target": "targets",
     "project": "projection",
     "split": "module",

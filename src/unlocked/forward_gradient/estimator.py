@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import functools
 import operator
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Any
@@ -27,16 +27,19 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
+from torch.utils._pytree import tree_map_only
 
+from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import forward_mode, guesses, measures, passes, repeated, spaces, span
+from unlocked.forward_gradient._relay import Relay
 from unlocked.forward_gradient.checkpoints import never_reentrant
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
 from unlocked.forward_gradient.projection import coefficient
 from unlocked.forward_gradient.spaces import Vector
-from unlocked.registry import _check_shape
+from unlocked.registry import _check_shape, is_users
 
 
 @dataclass
@@ -85,6 +88,8 @@ def estimate(
     update_statistics: bool = False,
     precision: str = "float32",
     probes: Sequence[nn.Module] | None = None,
+    guess_states: Sequence[dict[Any, Any]] | None = None,
+    _relay: Relay | None = None,
 ) -> Estimate:
     """Estimate the gradient of every parameter on one batch, without changing anything.
 
@@ -113,6 +118,7 @@ def estimate(
         precision: Of the blocks' layers: `float32` is the precision of their parameters, `bfloat16` is autocast.
         probes: Further auxiliary nets, one per block; that of the last block may be left out. They get the gradient of
             their own loss and have no effect on anything else, not even on the random numbers that are drawn.
+        guess_states: K dictionaries in which a guess with `takes_block` keeps its state from call to call.
 
     Returns:
         An `Estimate` with the gradients, the losses and, on request, measures.
@@ -133,6 +139,8 @@ def estimate(
         precision,
         noise or guesses.noise(method.distribution, generator),
         probes or (),
+        guess_states or (),
+        _relay or Relay(),
     )
     notes = estimation.check()
     # not only in the forward passes, since checkpoints repeat those during the backward passes
@@ -141,7 +149,7 @@ def estimate(
         return estimation.run(notes)
 
 
-def check_one_per_block(name: str, nets: Sequence[nn.Module], blocks: Sequence[nn.Module]) -> None:
+def check_one_per_block(name: str, nets: Sequence[Any], blocks: Sequence[nn.Module]) -> None:
     """Raise `SettingError` unless there are blocks and equally many `nets`, which the message calls `name`."""
     if not blocks or len(nets) != len(blocks):
         raise SettingError(name, len(nets), f"must be one per block: {len(blocks)}")
@@ -169,15 +177,17 @@ class _Estimation:
     precision: str
     draw: Draw
     probes: Sequence[nn.Module]
+    guess_states: Sequence[dict[Any, Any]]
+    relay: Relay
 
     def __post_init__(self) -> None:
         method = self.method
         self.space = spaces.select_space(method)
-        self.last = len(self.blocks) - 1
+        self.last = len(self.blocks) - 1 if self.relay.is_last else len(self.blocks)
         compared = self.measure and method.trains_blocks
         self.is_exact = not (method.is_projected or compared)  # parameters get the target itself, not a projection
         # chained blocks: the gradient of the net's loss is propagated back through all of them
-        is_asked = method.trains_blocks and (method.of_target.uses_net or compared)
+        is_asked = method.trains_blocks and (method.of_target.uses_net or compared or method.of_guess.source == "error")
         self.is_chained = is_asked and method.mode == "projection"
         # the gradient of every auxiliary loss is propagated back through its block, to the previous one
         self.hands_back = method.trains_blocks and method.of_target.uses_next and method.mode == "projection"
@@ -198,6 +208,8 @@ class _Estimation:
             if method.of_guess.source != "head" or method.of_guess.trains_heads:
                 raise SettingError("guess_auxiliaries", "given", f"have no part in the guess {method.guess!r}")
             check_one_per_block("guess_auxiliaries", self.guess_auxiliaries, self.blocks)
+        if method.of_guess.takes_block:
+            check_one_per_block("guess_states", self.guess_states, self.blocks)
         if method.mode == "forward_mode" and self.measure:
             raise SettingError("measure", True, "needs mode projection: forward_mode never forms the target")
         method.check_precision(self.precision)
@@ -221,6 +233,7 @@ class _Estimation:
         for index in range(len(self.blocks)):
             chain.append(self._forward(index, features))
             features = chain[-1].outputs.detach()
+            self.relay.pass_on(chain[-1], self.labels)
             if not self.is_chained:
                 self._with_heads(chain)
                 if len(chain) > self.method.of_target.uses_next:
@@ -232,6 +245,7 @@ class _Estimation:
             arriving = self._process_block(chain.pop(), arriving)
         while self.waiting:
             self._estimate(self.waiting.pop())
+        self.relay.complete(self.inputs, self.labels, self.gradients, self.coefficients)
         losses, correct = _stack_losses(self.heads)
         of_probes = _stack_losses(self.probed) if self.probed else ()
         truth = {name: gradient for name, gradient in self.truth.items() if name in self.gradients}
@@ -291,7 +305,10 @@ class _Estimation:
             return _or_zeros(step.own, step)
         given = ((step.whole, target.uses_net), (step.own, target.uses_heads), (step.of_next, target.uses_next))
         step.is_cut_off = all(gradient is None for gradient, is_used in given if is_used)
-        computed = target.compute(*(_or_zeros(gradient, step) if is_used else gradient for gradient, is_used in given))
+        gradients = [_or_zeros(gradient, step) if is_used else gradient for gradient, is_used in given]
+        computed = (
+            _call_apart(target.compute, *gradients) if is_users("target", target.name) else target.compute(*gradients)
+        )
         return _check_like_outputs("target", self.method, computed, step)
 
     def _with_heads(self, chain: Sequence[BlockPass]) -> None:
@@ -310,6 +327,7 @@ class _Estimation:
             gradient=used,
             train=method.trains_auxiliaries or is_last,
             update=self.update and used,
+            error=is_last and method.of_guess.source == "error",
         )
         self.heads[index] = replace(head_pass, output_gradient=None)  # which is freed with the block
         step.own = head_pass.output_gradient
@@ -325,7 +343,7 @@ class _Estimation:
         if self.hands_back and step.inputs.requires_grad and step.own is not None:
             [chain[-2].of_next] = step.backpropagate(step.own, [step.inputs])
         if index < len(self.probes):
-            with torch.random.fork_rng([step.outputs.device] if step.outputs.is_cuda else []):
+            with TorchGenerators([step.outputs.device]).forked():
                 probed = passes.run_head(self.probes[index], *batch, gradient=False, train=True, update=self.update)
             self.probed[index] = probed
             self._keep(f"probes.{index}", probed.gradients)
@@ -348,12 +366,27 @@ class _Estimation:
         if guess.source == "noise":
             shapes = self.space.shapes(step).items()
             drawn = ((name, self.draw(shape, outputs.dtype, outputs.device)) for name, shape in shapes)
-            return ((name, _check_shape("guess", guess.name, guess.function(z), z.shape)) for name, z in drawn)
-        computed = guess.function(_or_zeros(step.from_head, step) if guess.source == "head" else step.target)
+            return ((name, _check_shape("guess", guess.name, self._make_guess(step, z), z.shape)) for name, z in drawn)
+        if guess.source == "error":
+            computed = self._make_guess(step, self.heads[self.last].error)
+        else:
+            computed = self._make_guess(
+                step, _or_zeros(step.from_head, step) if guess.source == "head" else step.target
+            )
         cotangent = _check_like_outputs("guess", self.method, computed, step)
         if cotangent is step.target:
             return step.vectors.items()
         return self.space.read(step, cotangent).items()
+
+    def _make_guess(self, step: BlockPass, source: Tensor | None) -> Tensor:
+        guess = self.method.of_guess
+        if not guess.takes_block:
+            return source if guess.function is guesses.same else _call_apart(guess.function, source)
+        state = self.guess_states[step.index]
+        if not step.outputs.is_cpu:  # it may have been loaded on the CPU
+            state.update(tree_map_only(Tensor, lambda tensor: tensor.to(step.outputs.device), state))
+        block = guesses.Block(self.relay.offset + step.index, step.outputs.detach().clone(), state)
+        return _call_apart(guess.function, source, block)
 
     def _on_span(self, step: BlockPass, guess: Tensor) -> Tensor:
         """Return the projection of every sample's target on the span of the batch's guesses."""
@@ -389,8 +422,8 @@ class _Estimation:
 
     def _coefficient(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return the coefficient that these guesses share."""
-        if self.method.span:
-            return step.outputs.new_ones(len(step.outputs))
+        if self.method.span or not self.method.of_guess.projected:
+            return step.outputs.new_ones(len(step.outputs) if self.space.per_sample else ())
         is_formed = self.method.mode == "projection"
         each = []
         for name, guess in guesses.items():
@@ -404,11 +437,19 @@ class _Estimation:
     def _directional_derivatives(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return <T, G> by forward mode."""
         end = {"head": step.index, "next": step.index + 1, "net": self.last}[str(self.method.of_target.loss)]
+        if end == len(self.blocks):  # the loss is in a later stage
+            return self.relay.defer(step, self.space.moving(step, guesses))
         tail = [*self.blocks[step.index + 1 : end + 1], self.auxiliaries[end]]
         return forward_mode.directional_derivatives(step, tail, self.labels, self.space, guesses, loss=self.loss)
 
     def _keep(self, place: str, gradients: Tensors) -> None:
         self.gradients |= {f"{place}.{name}": gradient for name, gradient in gradients.items()}
+
+
+def _call_apart(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a user's function, which shares no tensor with the estimator."""
+    result = function(*(one.clone() if isinstance(one, Tensor) else one for one in arguments))
+    return result.detach().clone() if isinstance(result, Tensor) else result
 
 
 def _or_zeros(gradient: Tensor | None, step: BlockPass) -> Tensor:

@@ -29,13 +29,29 @@ if TYPE_CHECKING:
     from torch import Tensor, nn
 
 Draw = Callable[[Sequence[int], Any, Any], Any]  # (shape, dtype, device) -> tensor
-SOURCES = ("noise", "head", "target", "nothing")
+SOURCES = ("noise", "head", "target", "nothing", "error")
 DISTRIBUTIONS = ("gaussian", "rademacher")  # of noise; both have zero mean and unit covariance
 
 
 def same(given: Tensor) -> Tensor:
     """Return what is `given`, unchanged."""
     return given
+
+
+@dataclass(frozen=True)
+class Block:
+    """The block for which a guess is made.
+
+    Attributes:
+        index: Its number, from 0.
+        outputs: A copy of its outputs, (N, ...).
+        state: What the guess keeps for this block: tensors, numbers, and lists or dicts of them. It is empty at first,
+            and saved with the net.
+    """
+
+    index: int
+    outputs: Tensor
+    state: dict[Any, Any]
 
 
 @dataclass(frozen=True)
@@ -47,25 +63,30 @@ class Guess:
         label: The name in tables and legends; by default `name`.
         colour: The colour in figures, as #RRGGBB; by default one is chosen.
         source: What `function` makes the guess from: `noise` (a random tensor in the space), `head` (the gradient of
-            the auxiliary loss at the block's output, (N, ...)), `target` (the target there) or `nothing` (blocks are
-            not trained).
-        function: Computes the guess from its source, as a tensor of the same shape.
+            the auxiliary loss at the block's output, (N, ...)), `target` (the target there), `error` (the gradient of
+            the net's loss at its logits) or `nothing` (blocks are not trained).
+        function: Computes the guess from its source, in the shape of the noise or else of the block's output. It may
+            keep or change what it is given.
         trains_heads: Whether the auxiliary nets are trained on their own loss.
         redrawn: Whether the auxiliary nets are re-initialised at every step.
         normalised: Whether the estimate is divided by the squared norm of the guess. Not needed for noise, where the
             estimate is unbiased without it.
         only_with: The only target that the guess can be combined with, or None if it works with all.
+        takes_block: Whether `function` gets a `Block` as its second argument. The source `error` needs it.
+        projected: Whether the target is projected on the guess. If not, the guess itself is the estimate.
     """
 
     name: str
     label: str = ""
     colour: str = ""
     source: str = "head"
-    function: Callable[[Tensor], Tensor] = same
+    function: Callable[..., Tensor] = same
     trains_heads: bool = False
     redrawn: bool = False
     normalised: bool = True
     only_with: str | None = None
+    takes_block: bool = False
+    projected: bool = True
 
 
 GUESSES: dict[str, Guess] = {}  # in order of registration
@@ -90,6 +111,7 @@ def register(guess: Guess) -> None:
         *list_common_checks(guess),
         (source not in SOURCES, f"needs as source one of {', '.join(SOURCES)}, not {source!r}"),
         (source != "head" and has_nets, f"comes from {source}: it has no auxiliary nets to train or redraw"),
+        (source == "error" and not guess.takes_block, "comes from the error: it needs takes_block=True"),
         (guess.trains_heads and guess.redrawn, "cannot both train its auxiliary nets and redraw them"),
     )
     GUESSES[guess.name] = _with_look("guess", guess)

@@ -8,6 +8,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
+from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.passes import compute_block_inputs
 from unlocked.vision import auxiliary
@@ -47,7 +48,7 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor) -> list[torch.Size]:
         if not (is_lazy(tensor) or tensor.is_inference())
     ]
     lazy = [module for module, buffers in known if is_lazy(buffers.get("running_mean"))]
-    with torch.random.fork_rng([inputs.device] if inputs.is_cuda else []):
+    with TorchGenerators([inputs.device]).forked():
         sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
     for module, buffers in known:
         module._buffers.update(buffers)

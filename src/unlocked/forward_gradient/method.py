@@ -82,12 +82,14 @@ class Method(Settings):
         self.refuse_unless(not self.per_block or (self.space == "weight" and self.is_averaged), "per_block", right)
         self.refuse_idle("span_cutoff", self.span, "span = true")
         if self.span:
+            self.refuse_unless(self.of_guess.projected, "span", f"is a projection, which {self.guess} does without")
             self.refuse_unless(self.space == "activity", "span", "needs space = activity, where samples have guesses")
             self.refuse_unless(not self.averaged, "span", "needs averaged = false: every sample has its coefficients")
             self.refuse_unless(self.normalise is not False, "span", "is an orthogonal projection: leave out normalise")
         if self.mode == "forward_mode":
             right = f"never forms the {self.target} target, so it cannot be the guess"
             self.refuse_unless(source != "target", "mode", right)
+            self.refuse_unless(source != "error", "mode", "makes its guesses before there is an error; take projection")
             right = f"follows a loss, and the target {self.target} is the gradient of none; take projection"
             self.refuse_unless(self.of_target.loss is not None, "mode", right)
 

@@ -18,8 +18,11 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
+from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient import guesses, tracing
+from unlocked.forward_gradient._guess_state import GuessStates
+from unlocked.forward_gradient._relay import Relay
 from unlocked.forward_gradient.accumulate import count_wrappers, is_averaged, with_gradients, without_hooks
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
 from unlocked.forward_gradient.measures import Measures
@@ -72,6 +75,7 @@ class ForwardGradient(nn.Module):
     """
 
     noise: guesses.Draw | None = None  # see `estimate`
+    relay = Relay()
     _alone_at: int | None = None  # `wrappers_made()` when no DistributedDataParallel was found around this net
 
     def __init__(
@@ -89,9 +93,10 @@ class ForwardGradient(nn.Module):
         check_one_per_block("auxiliaries", auxiliaries, blocks)
         self.blocks = nn.ModuleList(blocks)
         self.auxiliaries = nn.ModuleList(auxiliaries)
-        drawn = self.auxiliaries[:-1] if method.of_guess.redrawn else nn.ModuleList()
+        *local, classifier = self._with_classifier(self.auxiliaries)
+        drawn = nn.ModuleList(local if method.of_guess.redrawn else ())
         _notice_fixed(drawn)
-        is_shared = not {*self.blocks.parameters(), *self.auxiliaries[-1].parameters()}.isdisjoint(drawn.parameters())
+        is_shared = not {*self.blocks.parameters(), *classifier.parameters()}.isdisjoint(drawn.parameters())
         needs_own = method.has_guess_nets or is_shared
         guess_nets = copy.deepcopy(self.auxiliaries).requires_grad_(False) if needs_own else None
         self.guess_auxiliaries = guess_nets
@@ -104,6 +109,12 @@ class ForwardGradient(nn.Module):
         if not {*self.parameters()}.isdisjoint(given.parameters()):
             raise SettingError("probes", "shared", "must have parameters of their own, or they would train the net")
         self.probes = given or None
+        if method.of_guess.takes_block:
+            self.guess_states = GuessStates(len(blocks))
+
+    def _with_classifier(self, auxiliaries: Sequence[nn.Module]) -> list[nn.Module]:
+        """Return auxiliary nets of which the last stands for the classifier, even if that is in another process."""
+        return [*auxiliaries] if self.relay.is_last else [*auxiliaries, nn.Identity()]
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         """Unpickle the net, also one from before there were probes."""
@@ -190,7 +201,7 @@ class ForwardGradient(nn.Module):
         """
         buffers = [(buffer, buffer.clone()) for buffer in self.buffers()]
         try:
-            with torch.random.fork_rng([inputs.device] if inputs.is_cuda else []), torch.enable_grad():
+            with TorchGenerators([inputs.device]).forked(), torch.enable_grad():
                 return self._estimate(inputs, labels, measure=True).measures
         finally:
             for buffer, before in buffers:  # spectral_norm, for example, changes its own at every forward pass
@@ -223,7 +234,11 @@ class ForwardGradient(nn.Module):
         if self.method.of_guess.redrawn:
             if "measure" in options:  # must not change the net
                 auxiliaries, guess_auxiliaries = copy.deepcopy((auxiliaries, guess_auxiliaries))
-            guesses.redraw_(auxiliaries if guess_auxiliaries is None else guess_auxiliaries, None)
+            guesses.redraw_(
+                self._with_classifier(auxiliaries if guess_auxiliaries is None else guess_auxiliaries), None
+            )
+        if kept := getattr(self, "guess_states", None):
+            options["guess_states"] = copy.deepcopy(kept.states) if "measure" in options else kept.states
         device = inputs.device.type
         is_low = torch.is_autocast_enabled(device) and torch.get_autocast_dtype(device) == torch.bfloat16
         is_low = is_low and self.method.mode == "projection"
@@ -238,6 +253,7 @@ class ForwardGradient(nn.Module):
                 noise=self.noise,
                 guess_auxiliaries=guess_auxiliaries,
                 precision="bfloat16" if is_low else "float32",
+                _relay=self.relay,
                 **options,
             )
 

@@ -195,10 +195,19 @@ class HeadPass:
     output_gradient: Tensor | None  # at the block's output, (N, ...); None if the loss does not depend on it
     gradients: Tensors  # of the auxiliary net's parameters
     of_loss: Tensors  # of the loss's own parameters, if it has any
+    error: Tensor | None = None  # gradient at the logits, if requested
 
 
 def run_head(
-    auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss, *, gradient: bool, train: bool, update: bool
+    auxiliary: nn.Module,
+    outputs: Tensor,
+    labels: Any,
+    loss: Loss,
+    *,
+    gradient: bool,
+    train: bool,
+    update: bool,
+    error: bool = False,
 ) -> HeadPass:
     """Compute the loss of an auxiliary net on a block's outputs, which are detached first.
 
@@ -210,6 +219,7 @@ def run_head(
         gradient: Also compute the gradient at the outputs.
         train: Also compute the gradients of the parameters of the auxiliary net, and of the loss if it has any.
         update: Let BatchNorm update its running statistics.
+        error: Also compute the gradient at the logits.
     """
     leaf = outputs.detach().requires_grad_(gradient and is_differentiable(outputs))
     parameters = trainable(auxiliary) if train else {}
@@ -221,7 +231,7 @@ def run_head(
         notice_lost("the auxiliary net", auxiliary, leaf, logits)
     if mean.numel() != 1:
         raise SettingError("loss", tuple(mean.shape), "must be one number for a batch, the mean over it")
-    wanted = [*[leaf] * leaf.requires_grad, *parameters.values(), *of_loss.values()]
+    wanted = [*[leaf] * leaf.requires_grad, *parameters.values(), *of_loss.values(), *[logits] * error]
     computed = torch.autograd.grad(mean, wanted, allow_unused=True) if wanted and mean.requires_grad else ()
     by_id = {id(tensor): one for tensor, one in zip(wanted, computed, strict=False) if one is not None}
     has_classes = isinstance(labels, Tensor) and not labels.is_floating_point() and logits.dim() > 1
@@ -229,10 +239,10 @@ def run_head(
         correct = (logits.argmax(1) == labels).sum()
     else:
         correct = logits.new_zeros((), dtype=torch.long)
-    gradients = (
+    of_auxiliary, of_loss = (
         {name: by_id[id(p)] for name, p in tensors.items() if id(p) in by_id} for tensors in (parameters, of_loss)
     )
-    return HeadPass(mean.detach(), correct, by_id.get(id(leaf)), *gradients)
+    return HeadPass(mean.detach(), correct, by_id.get(id(leaf)), of_auxiliary, of_loss, by_id.get(id(logits)))
 
 
 def auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss) -> tuple[Tensor, Tensor]:

@@ -182,7 +182,7 @@ class _Tracer(fx.Tracer):
         node.meta["no_grad"] = not torch.is_grad_enabled()
         node.meta["checkpointed"] = node.op == "call_module" and _is_checkpointed()
         if _is_under_autocast():
-            kinds = ("cpu", "cuda")
+            kinds = ("cpu", "cuda", "mps", "xpu")
             node.meta["autocast"] = {k: (torch.get_autocast_dtype(k), torch.is_autocast_enabled(k)) for k in kinds}
         return node
 

@@ -12,6 +12,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy, mse_loss, one_hot
 
+from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
@@ -36,6 +37,8 @@ def estimate(
     """Return the gradient estimates, keyed as in `Estimate.gradients`. For the arguments, see `estimator.estimate`."""
     draw = noise or guesses.noise(method.distribution)
     guess = method.of_guess
+    if guess.takes_block or not guess.projected:
+        raise SettingError("guess", guess.name, "is beyond the paper's estimator: use `forward_gradient.estimate`")
 
     def loss_of(auxiliary: nn.Module, outputs: Tensor) -> Tensor:
         prediction = loss(auxiliary(outputs), labels)

@@ -12,6 +12,7 @@ from torch.backends import mha
 from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.nn.modules.dropout import _DropoutNd
 
+from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError, one_line
 from unlocked.forward_gradient.passes import copy_if_modified, frozen_statistics, in_type_of, run
 
@@ -56,24 +57,18 @@ def same_draws(modules: Sequence[nn.Module], device: torch.device) -> Iterator[N
 
     All other random numbers are drawn as if each module had run only once.
     """
-    generators = [torch.default_generator]
-    if device.type == "cuda":
-        generators.append(torch.cuda.default_generators[device.index or 0])
+    generators = TorchGenerators([device])
     first: dict[nn.Module, list[Tensor]] = {}
     outside: list[list[Tensor] | None] = []
 
-    def set_states(states: list[Tensor]) -> None:
-        for generator, state in zip(generators, states, strict=True):
-            generator.set_state(state)
-
     def before(module: nn.Module, _: Any) -> None:
-        now = [generator.get_state() for generator in generators]
+        now = generators.get_state()
         outside.append(now if module in first else None)
-        set_states(first.setdefault(module, now))
+        generators.set_state(first.setdefault(module, now))
 
     def after(*_: Any) -> None:
         if (states := outside.pop()) is not None:
-            set_states(states)
+            generators.set_state(states)
 
     handles = [module.register_forward_pre_hook(before) for module in dict.fromkeys(modules)]
     handles += [module.register_forward_hook(after) for module in dict.fromkeys(modules)]

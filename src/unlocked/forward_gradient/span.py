@@ -81,6 +81,8 @@ def smallest_singular_value(dtype: torch.dtype) -> float:
 
 def _gram(rows: Tensor) -> Tensor:
     """Return the inner products of all rows in float64, since the squares of singular values need twice the digits."""
+    if rows.device.type == "mps":  # it has no float64
+        rows = rows.cpu()
     gram = rows.new_zeros(len(rows), len(rows), dtype=torch.float64)
     for part in rows.split(max(CHUNK // len(rows), len(rows)), dim=1):
         precise = part.double()

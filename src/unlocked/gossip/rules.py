@@ -46,6 +46,8 @@ class Rule:
     """One worker of plain gossip (eq. 6 of Nabli et al. 2023). Subclasses override what they do differently.
 
     Checkpoints and evaluations copy its attributes: keep state in tensors, numbers, and lists or dicts of them.
+    What its methods are given is its own, to keep or to change. A further argument of the constructor with a default,
+    such as `beta=0.9`, is the setting `options.beta`.
 
     Args:
         x: The worker's parameters (d,). Gradients and evaluations use the attribute `x`.

@@ -159,10 +159,10 @@ class Engine:
         self.averagings[i, j] += 1
 
     def _rows(self, workers: Any) -> Tensor:
-        return torch.as_tensor(workers, dtype=torch.long, device=self.x.device)
+        return torch.as_tensor(workers, dtype=torch.long).to(self.x.device, non_blocking=True)
 
     def _column(self, values: Any) -> Tensor:
-        return torch.as_tensor(np.asarray(values), dtype=self.x.dtype, device=self.x.device)[:, None]
+        return torch.as_tensor(np.asarray(values), dtype=self.x.dtype).to(self.x.device, non_blocking=True)[:, None]
 
     def now(self, worker: int, time: float) -> tuple[Tensor, Tensor]:
         """Return copies of a `worker`'s x and x_tilde, mixed up to `time`. The worker itself does not change."""

@@ -108,7 +108,7 @@ def cross_entropy(logits: Tensor, labels: Tensor) -> tuple[Tensor, Tensor]:
 
 def chain(model: nn.Module) -> Chain | None:
     """Return the model as a `Chain`, or None if it has another structure."""
-    first, *layers = model.children() if isinstance(model, nn.Sequential) and len(model) else (model,)
+    first, *layers = model if type(model) is nn.Sequential and len(model) else (model,)
     flattens = isinstance(first, nn.Flatten) and (first.start_dim, first.end_dim) == (1, -1)
     linear: list[nn.Linear] = []
     rectified: list[bool] = []
@@ -120,4 +120,6 @@ def chain(model: nn.Module) -> Chain | None:
             rectified[-1] = True
         else:
             return None
-    return Chain(linear, rectified) if flattens and linear else None
+    is_plain = sum(parameter.requires_grad for parameter in model.parameters()) == 2 * len(linear)  # none is shared
+    is_plain = is_plain and not any(layer._forward_hooks or layer._forward_pre_hooks for layer in model.modules())
+    return Chain(linear, rectified) if flattens and linear and is_plain else None

@@ -53,7 +53,7 @@ def is_shipped(figures: Path, scale: Scale) -> bool:
 
 
 def read_seconds(table: Path) -> Mapping[str, float]:
-    """Return the finished runs of such a table with the seconds that each took, 0 if unknown; none without a file."""
+    """Return the finished runs of such a table with the seconds that each took on a CPU, or 0; none without a file."""
     return _read_runs(table.absolute(), table.stat().st_mtime_ns)[0] if table.is_file() else {}
 
 
@@ -68,4 +68,5 @@ def _read_runs(table: Path, _changed: int) -> tuple[dict[str, float], dict[str, 
         row for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients"))
     ]
     unfinished = {row["run"]: int(float(row["gradients"])) for row in rows if row.get("status") == UNFINISHED}
-    return {row["run"]: float(row["seconds"] or 0) for row in rows if row["run"] not in unfinished}, unfinished
+    on_cpu = {row["run"]: float(row["seconds"] or 0) for row in rows if row.get("device", "cpu") == "cpu"}
+    return {row["run"]: on_cpu.get(row["run"], 0.0) for row in rows if row["run"] not in unfinished}, unfinished

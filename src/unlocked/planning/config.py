@@ -12,6 +12,7 @@ import copy
 import difflib
 import functools
 import itertools
+import json
 import pickle
 import re
 from collections import Counter
@@ -33,6 +34,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Paper, PaperScale, Recipe, Run
 from unlocked.planning import lr_sweep, migrations
 from unlocked.planning.lr_sweep import Cell
+from unlocked.planning.schema import as_list
 from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting, specs
 
 ROOT = paths.ROOT
@@ -381,6 +383,7 @@ class RunFactory:
 def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
     """Make a run from settings with dotted names. Raises `SettingError` for one that this kind of run does not have."""
     migrations.refuse_removed(kind, flat)
+    flat = _join_options(flat) if "options" in dotted(kind) else flat
     for key, value in flat.items():
         if key == "runtime.plugins":
             raise SettingError(key, value, "a run's file imports nothing: give it as --runtime plugins=FILE")
@@ -391,6 +394,16 @@ def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
                 key, value, f"is no setting of {kind.__name__} ({first_line(kind)}){near and f'; near: {near}'}"
             )
     return build(kind, nest(flat))
+
+
+def _join_options(flat: Mapping[str, Any]) -> dict[str, Any]:
+    """Return settings with each `options.<name>` as an entry `<name>=<value>` of the list `options`."""
+    rest = {key: value for key, value in flat.items() if not key.startswith("options.")}
+    options = {str(text).partition("=")[0]: text for text in as_list(rest.get("options", []))}
+    for key in flat.keys() - rest.keys():
+        name = key.removeprefix("options.")
+        options[name] = f"{name}={json.dumps(flat[key])}"
+    return rest | {"options": [options[name] for name in sorted(options)]}
 
 
 def build_run_dropping_unused(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]) -> tuple[Run, list[str]]:
@@ -451,7 +464,8 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
     asked = flatten(_read_runtime(runtime))
     load_plugins(asked.pop("plugins", ""))
     typed = from_dotlist(changes)
-    run, idle = build_stored_run(to_plain(OmegaConf.merge(read_yaml(path), typed)), flatten(typed), path)
+    merged = OmegaConf.merge(read_yaml(path), {key: value for key, value in typed.items() if key != "options"})
+    run, idle = build_stored_run(to_plain(merged), flatten(typed), path)
     if idle:
         say(f"{path}: ignored, because they have no effect on this run: {', '.join(idle)}")
     if not asked:

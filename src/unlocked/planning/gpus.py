@@ -71,6 +71,15 @@ def has_bfloat16(index: int) -> bool:
     return own >= (8, 0) if own else bool(torch.cuda.is_bf16_supported(including_emulation=False))
 
 
+def _list_used(device: str, processes: int) -> list[int]:
+    return list(range(min(processes, count()))) if device == "cuda" else [index_of(device)]
+
+
+def measure_memory(device: str, processes: int) -> int:
+    """Return the bytes of the GPUs that so many processes use."""
+    return sum(torch.cuda.get_device_properties(index).total_memory for index in _list_used(device, processes))
+
+
 def refuse_unusable(run: Run, processes: int) -> None:
     """Raise `SettingError` unless this machine has working GPUs for `processes` of a run's processes.
 
@@ -84,7 +93,7 @@ def refuse_unusable(run: Run, processes: int) -> None:
         raise SettingError(
             "runtime.device", device, f"this machine has {plural(there, 'usable GPU')}: {advice}{numbered}"
         )
-    used = range(min(processes, there)) if device == "cuda" else [index_of(device)]
+    used = _list_used(device, processes)
     if not run.runtime.force and (problem := next(filter(None, map(kernel_problem, used)), "")):
         raise SettingError("runtime.device", device, problem)
     uses_nccl = getattr(run.runtime, "backend", "") == "nccl" and getattr(run, "method", "") == "allreduce"

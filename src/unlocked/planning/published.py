@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import datetime
 import functools
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -20,10 +21,13 @@ from typing import TYPE_CHECKING, Any
 
 from unlocked import fingerprint
 from unlocked._utils import csv_reader
+from unlocked._utils.console import say
 from unlocked.errors import DataError, choose
 from unlocked.items.cell import TableCell
+from unlocked.papers import PAPERS
 from unlocked.planning import migrations
 from unlocked.planning.config import CONFIGS, read_yaml
+from unlocked.settings import dotted
 
 if TYPE_CHECKING:  # imports pandas, which would slow down every start of the workflow
     from unlocked.items.table import Table
@@ -31,7 +35,7 @@ if TYPE_CHECKING:  # imports pandas, which would slow down every start of the wo
 FOLDER = CONFIGS / "published"
 COLUMNS = ("item", "row", "column", "value", "deviation", "source", "checked")
 Value = dict[str, str]  # cells by column name
-CELL_COLUMNS = ("item", "metric", "value", "deviation", "runs")  # all other columns of `cells.csv` are settings
+CELL_COLUMNS = ("item", "metric", "value", "deviation", "runs")  # other columns of `cells.csv` are settings or remarks
 
 
 def read_cells(paper: str) -> tuple[TableCell, ...]:
@@ -43,12 +47,20 @@ def read_cells(paper: str) -> tuple[TableCell, ...]:
 @functools.lru_cache(maxsize=8)
 def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
     cells = []
+    known = frozenset().union(*(dotted(kind) for paper in PAPERS.values() for kind in paper.kinds))
+    remarks: set[str] = set()
     for number, row in csv_reader.read_rows(path, "published cells", CELL_COLUMNS, ("value", "deviation", "runs")):
+        if not re.fullmatch(r"\w+_\w+", row["item"]):
+            say(f"{path}, line {number}: left out, because {row['item']!r} is no table or figure, such as table_4")
+            continue
+        remarks |= row.keys() - {*known, *CELL_COLUMNS}
         if not row["value"]:
             raise DataError(f"{path}, line {number}: has no value")
-        settings = {name: _parse_setting(text) for name, text in row.items() if text and name not in CELL_COLUMNS}
+        settings = {name: _parse_setting(text) for name, text in row.items() if text and name in known}
         repeats = int(float(row["runs"])) if row["runs"] else None
         cells.append(TableCell(row["item"], settings, row["metric"], row["value"], row["deviation"], repeats))
+    if remarks:
+        say(f"{path}: these columns are no settings, and are taken for remarks: {', '.join(sorted(remarks))}")
     return tuple(cells)
 
 

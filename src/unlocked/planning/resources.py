@@ -10,7 +10,7 @@ from pathlib import Path
 
 from unlocked._utils.units import human_bytes, human_time
 from unlocked.errors import SettingError
-from unlocked.papers.run import Run
+from unlocked.papers.run import PROCESS_MB, Run
 
 MEMORY_MARGIN = 2.0  # factor on the estimate, which is accurate to a factor of about two
 TIME_MARGIN = 3.0
@@ -85,6 +85,14 @@ def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
     cores = os.cpu_count() or 1
     need = cost.memory_mb * 2**20 * processes / run.processes
     force = "or --runtime force=true"
+    if run.device != "cpu":
+        from unlocked.planning import gpus  # imports torch
+
+        on_gpu = need - PROCESS_MB * 2**20 * processes
+        need -= on_gpu - (run.data_set.bytes if run.data_set else 0)  # images pass through main memory
+        if on_gpu > (there := gpus.measure_memory(run.device, processes)):
+            right = f"takes about {human_bytes(on_gpu)} of GPU memory, {run.device} has {human_bytes(there)}"
+            raise SettingError("run", run.id, f"{right}: make it smaller, {force}")
     if run.runtime.threads > cores:
         raise SettingError(
             "runtime.threads", run.runtime.threads, f"this machine has {cores} cores: use as many, {force}"

@@ -69,6 +69,7 @@ def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
         config=[one.run.hash[:16] for one in records],
         group=[group(one.run) for one in records],
         format=migrations.FORMAT,
+        device=[one.device for one in records],
         items=[" ".join(plan.items_of(name)) for name in frames.runs.index],
         **{name: frames.column("hardware").str.get(name) for name in ("processor", "generation")},
         **{name: frames.column("versions").str.get(name) for name in ("python", "torch")},
@@ -259,6 +260,7 @@ def compare_run(row: pd.Series, known: pd.DataFrame, level: float) -> tuple[str,
     shown = [key for key in METRICS if pd.notna(row[key]) or pd.notna(then[key])]
     changes = ", ".join(f"{key} {then[key]:.6g} -> {row[key]:.6g}" for key in shown)
     is_alike = all(str(row[key]) == str(then[key]) for key in (*MACHINE, "data_sha256"))
+    is_alike = is_alike and row.get("device", "cpu") == then.get("device", "cpu") == "cpu"
     if pd.notna(row["generation"]) and is_alike:
         return "differs", f", though the machine and the versions are alike: {changes}"
     if row["status"] == then["status"] == "diverged":

@@ -20,6 +20,7 @@ import pandas as pd
 
 from unlocked._utils import csv_reader, paths
 from unlocked.errors import DataError, named
+from unlocked.fingerprint.history import gives_same_results
 from unlocked.items._copies import find_other_copies, name_copies
 from unlocked.items.context import facts
 from unlocked.items.frames import Frames
@@ -67,6 +68,7 @@ COLUMNS = (
     "data_copies",
     "generation",
     "format",
+    "device",
 )
 NUMBERS = (
     "seed",
@@ -81,7 +83,7 @@ NUMBERS = (
     "format",
 )
 METRICS = ["test_accuracy", "train_loss", "consensus_distance"]  # the final values in a table of runs
-LATER = ("group", "data_copies", "generation", "format")  # columns that older tables lack
+LATER = ("group", "data_copies", "generation", "format", "device")  # columns that older tables lack
 RENAMED = {
     "gradients": "counts.gradients",
     "communications": "counts.communications",
@@ -100,7 +102,7 @@ def read_runs(path: Path) -> pd.DataFrame:
     kinds = {name: str for name in there if name not in (*NUMBERS, "modified")}
     text = pd.DataFrame(rows, columns=there).to_csv(index=False)
     table = pd.read_csv(io.StringIO(text), dtype=kinds).set_index("run")
-    missing = {"data_copies": None, "generation": None, "group": table["config"], "format": 1}
+    missing = {"data_copies": None, "generation": None, "group": table["config"], "format": 1, "device": "cpu"}
     return migrations.upgrade_table(table, path, **missing)[list(COLUMNS)]
 
 
@@ -126,7 +128,7 @@ def read_stored_runs(path: Path) -> pd.DataFrame:
         diverged=rows["status"] == "diverged",
         items=rows["items"].str.split(),
         origin=origin(path),
-        **{"runtime.device": "cpu", "data.name": names},
+        **{"runtime.device": rows["device"], "data.name": names},
     )
 
 
@@ -140,6 +142,12 @@ def summary_of(name: str, row: dict[str, Any]) -> dict[str, Any]:
 def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:
     """Load the records of the runs with these ids. Runs without a readable record are left out."""
     return list(record.load_readable(integrity.folder_of(results, plan.possible_runs[name]) for name in names))
+
+
+def _is_edited(one: record.Record) -> bool:
+    """Return whether a record is from another version of a user's method."""
+    is_checked = bool(one.run._list_plugins()) and one.run.runtime.reuse == "same_code"
+    return is_checked and not gives_same_results(one.summary["provenance"], one.run)
 
 
 @dataclass(frozen=True)
@@ -171,11 +179,10 @@ class Sources:
 
     @cached_property
     def records(self) -> list[record.Record]:  # finished runs, in the order of the plan
-        return load_existing_records(self._drop_unfinished(self.plan.runs), self.plan, self.results)
+        return load_existing_records(self._drop_superseded(self.plan.runs), self.plan, self.results)
 
-    def _drop_unfinished(self, names: Iterable[str]) -> list[str]:
-        """Leave out unfinished runs, which may still have the record of an earlier training."""
-        return [name for name in names if name not in self.catalogue.unfinished]
+    def _drop_superseded(self, names: Iterable[str]) -> list[str]:
+        return [name for name in names if not self.catalogue.is_superseded(name)]
 
     def load_unfinished(self, names: Iterable[str]) -> list[record.Record]:
         """Return those of the runs that are unfinished, with their histories so far.
@@ -206,8 +213,8 @@ class Sources:
 
     def _load_packed(self, wanted: Mapping[str, Run]) -> dict[str, record.Record]:
         """Return those of the runs that were packed as finished ones."""
-        wanted = {name: wanted[name] for name in self._drop_unfinished(wanted)}
-        return {one.run_id: one for one in self._read_packs(wanted) if not one.unfinished}
+        wanted = {name: wanted[name] for name in self._drop_superseded(wanted)}
+        return {one.run_id: one for one in self._read_packs(wanted) if not (one.unfinished or _is_edited(one))}
 
     @cached_property
     def frames(self) -> Frames:
@@ -230,7 +237,7 @@ class Sources:
         if not (tables := _shipped.list_tables(self.figures, self.plan.scale)):
             return pd.DataFrame()
         rows = pd.concat(map(read_stored_runs, tables))
-        rows = rows[(rows["status"] != UNFINISHED) & ~rows.index.isin(self.catalogue.unfinished)]
+        rows = rows[(rows["status"] != UNFINISHED) & rows.index.isin(self._drop_superseded(rows.index))]
         return rows[~rows.index.duplicated(keep="last")]
 
     def runs_of(self, item: Item) -> pd.DataFrame:
@@ -241,7 +248,7 @@ class Sources:
 
     def _load_records(self, names: Sequence[str]) -> list[record.Record]:
         """Return those of the runs, in their order, that are recorded here or were shipped with their histories."""
-        names = self._drop_unfinished(names)
+        names = self._drop_superseded(names)
         found = {one.run_id: one for one in load_existing_records(names, self.plan, self.results)}
         missing = {name: self.plan.possible_runs[name] for name in names if name not in found}
         found |= self._load_packed(missing)

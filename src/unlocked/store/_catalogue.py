@@ -11,6 +11,7 @@ from typing import Literal
 
 from unlocked._utils import paths
 from unlocked.errors import SettingError
+from unlocked.fingerprint._objects import UNREADABLE
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
 from unlocked.planning.config import read_yaml
@@ -83,6 +84,17 @@ class Catalogue:
             return Entry("stale", self.folder(name))
         return listed
 
+    def is_superseded(self, name: str) -> bool:
+        """Return whether a run's stored result must not be shown: it is trained anew, or its plugin was edited."""
+        if name in self.unfinished:
+            return True
+        run = self.runs.get(name)
+        if run is None or name not in self.recorded or not run._list_plugins():
+            return False
+        if any(part.startswith(UNREADABLE) for part in run.pieces.values()):  # never valid, and trained at every call
+            return Path(f"{self.folder(name)}{_unfinished.PARTIAL}").exists()
+        return not self.is_valid(name)
+
     def find_checkpoint(self, name: str) -> _unfinished.Saved | None:
         """Return the checkpoint from which a run would go on here."""
         saved = self.list_saved(name) if name in self.begun else ()
@@ -151,7 +163,12 @@ class Catalogue:
         with suppress(OSError, ValueError, KeyError, TypeError, SettingError):  # damaged records are trained again
             summary = migrations.read_stored_summary(self.folder(name))
             made = summary["provenance"]
-            device = read_yaml(self.folder(name) / "config.yaml")["runtime"]["device"]
+            device = read_yaml(self.folder(name) / "config.yaml")["runtime"]["device"].partition(":")[0]
+            is_mixed = len({(leg["device"], leg["threads"]) for leg in made.get("legs", ())}) > 1
             is_here = device != "cpu" or made["hardware"]["processor"] == provenance.processor_name()
-            if is_here and (summary["status"], device, made["threads"]) == ("completed", run.runtime.device, threads):
+            if (
+                is_here
+                and not is_mixed
+                and (summary["status"], device, made["threads"]) == ("completed", run.runtime.kind, threads)
+            ):
                 yield run, summary["durations"]["wall_seconds"]

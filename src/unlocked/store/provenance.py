@@ -46,7 +46,7 @@ def name_device(device: str) -> str:
     """Return `cpu`, or the model of a GPU. Not run on a GPU."""
     import torch
 
-    return str(torch.cuda.get_device_name(device)) if device.startswith("cuda") else device
+    return str(torch.cuda.get_device_properties(device).name) if device.startswith("cuda") else device
 
 
 def processor_name() -> str:

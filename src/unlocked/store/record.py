@@ -76,6 +76,12 @@ class Record:
             return ""
         return _unfinished.describe_progress(self.run, self.summary["counts"]["gradients"])
 
+    @property
+    def device(self) -> str:
+        """`cpu`, or the models of the devices that trained it; `cuda` where earlier releases did not note them."""
+        legs = self.summary["provenance"].get("legs", ())
+        return ", ".join(dict.fromkeys(filter(None, (leg["device"] for leg in legs)))) or self.run.device
+
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""
         rows = self.history

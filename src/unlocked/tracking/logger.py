@@ -134,9 +134,9 @@ def _list_projects(folder: Path) -> list[str]:
 def _has_key() -> bool:
     """Return whether the environment or `wandb login` has given a key for the server, without asking it."""
     import wandb
-    from requests.utils import get_netrc_auth
+    from wandb.sdk.lib.wbauth.wbnetrc import read_netrc_auth
 
-    return bool(os.environ.get("WANDB_API_KEY") or get_netrc_auth(wandb.setup().settings.base_url))
+    return bool(os.environ.get("WANDB_API_KEY") or read_netrc_auth(host=wandb.setup().settings.base_url))
 
 
 def finish_run(opened: Any, exit_code: int) -> bool:

@@ -21,6 +21,7 @@ from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError
 from unlocked.store import _small, _unfinished, archive, integrity, migrations, provenance, record
 from unlocked.store._unfinished import checkpoint_name as checkpoint_name
+from unlocked.training._plugin_state import PluginState
 from unlocked.training.recorder import Recorder, to_rows
 
 
@@ -43,6 +44,7 @@ class Checkpoint:
         self.training = training
         self.recorder = recorder
         self.images = images
+        self.plugins = PluginState(recorder.run)
         self.folder = record.partial_folder(recorder.folder)
         self.identity = f"{recorder.run.hash} {recorder.code}"
         self.saved = time.monotonic()
@@ -67,7 +69,7 @@ class Checkpoint:
                 integrity.set_aside(path, "its content is not what was written")
                 continue
             with _setting_aside(path):
-                stored = torch.load(path, map_location="cpu", weights_only=True)
+                stored = torch.load(path, map_location="cpu", weights_only=True, mmap=self.recorder.run.device != "cpu")
                 state = migrations.upgrade_checkpoint(stored, path, self.images)
                 if not self.is_compatible(state):
                     saved = _unfinished.Saved(
@@ -114,6 +116,7 @@ class Checkpoint:
             raise ValueError(f"there are no {done} steps of span {span}")
         is_small = state["summary"].get("small")
         self.training.restore(_small.widen_state(state["training"]) if is_small else state["training"])
+        self.plugins.restore(state.get("plugins"))
         if not self._has_same_code(state):  # the record must not pass for one that today's code made alone
             self.identity = state["identity"]
             recorder.code = self.identity.partition(" ")[2]
@@ -151,6 +154,7 @@ class Checkpoint:
             "commit": provenance.describe_process()["commit"],
             "images": self.images,
             "training": self.training.state(),
+            "plugins": self.plugins.save(),
             "span": span,
             "done": done,
             "rows": recorder.rows,

@@ -95,6 +95,6 @@ class _Loop:
         """Evaluate and record. An evaluation changes the state, so one that may be cut short follows a checkpoint."""
         if self.pause.deadline is not None and (not spans or self.checkpoint.age > GRACE):
             self.checkpoint.save(self.span, self.done)
-        with self.pause.limit_evaluation():
+        with self.checkpoint.plugins.unchanged(), self.pause.limit_evaluation():
             measured = self.training.measure(spans)
         self.recorder.log(measured)

@@ -34,6 +34,7 @@ from unlocked.store.migrations import resolve_record_folder
 from unlocked.tracking.logger import mode_of, share_wandb
 from unlocked.training import allocator, checkpoint, loop
 from unlocked.training._pause import has_passed
+from unlocked.training._plugin_state import PluginState, rewind
 from unlocked.training.recorder import Recorder, Stop
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
@@ -148,18 +149,20 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         if (seconds := run.estimate().seconds) > 60:
             print(f"{run.id} takes about {human_time(seconds)}", flush=True)
         prepare_torch(run)
-        if run._list_plugins():  # built-in code has generators of its own
-            torch.manual_seed(run.seed)
         allocator.release_freed_memory()
-        training = build_training(run, data)
         recorder = Recorder(folder, run, items, stop)
         try:
-            while not train_to_end(training, recorder, data):
-                training = build_training(run, data)
+            while not _attempt(run, recorder, data):
+                pass
         except BaseException:
             recorder.close(1, {"status": UNFINISHED})
             raise
     return True
+
+
+def _attempt(run: Run, recorder: Recorder, data: Dataset | None) -> bool:
+    with PluginState(run).fresh():
+        return train_to_end(build_training(run, data), recorder, data)
 
 
 def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -> bool:
@@ -189,6 +192,7 @@ def train(
     """
     runs = [run.with_local_data() for run in runs]
     for run in filter(Run._list_plugins, runs):  # as the user's code is now, and before a training changes its state
+        rewind()
         vars(run).pop("pieces", None)
         vars(run)["code"] = fingerprint.combined(run.pieces)
     where = launcher.set_rank_variables()

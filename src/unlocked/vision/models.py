@@ -19,6 +19,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from unlocked import registry, seeding
+from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import choose, named
 from unlocked.vision.networks import NETWORKS, SMALL_IMAGE, _add_network, scaled
 
@@ -42,11 +43,9 @@ def fresh_weights(seed: int | None, *names: str | int, parameters: Iterable[Tens
     if seed is None:
         yield
         return
-    devices = sorted({p.device.index or 0 for p in parameters if p.device.type == "cuda"})
-    with torch.random.fork_rng(devices=devices):
-        # torch.manual_seed would also seed the generators of all other GPUs
-        for generator in (torch.default_generator, *(torch.cuda.default_generators[d] for d in devices)):
-            generator.manual_seed(seeding.integer(seed, *names))
+    generators = TorchGenerators(parameter.device for parameter in parameters)
+    with generators.forked():
+        generators.seed(seeding.integer(seed, *names))
         yield
 
 
@@ -122,6 +121,9 @@ def _check_logits(kind: str, name: str, module: nn.Module, shape: tuple[int, ...
     if registry._ORIGINS.get((kind, name)):
         logits = _try_module(kind, name, module, torch.zeros(2, *shape))
         registry._check_shape(kind, name, logits, (2, classes), "the logits of two samples")
+        if any(map(nn.parameter.is_lazy, module.parameters())):
+            module.eval()(torch.zeros(2, *shape))
+            module.train()
         _unstride_narrow_(module)
     return module
 

@@ -8,10 +8,12 @@ replaces all that the profile says under that name. Imported at every start of S
 from __future__ import annotations
 
 import os
+import tempfile
 from typing import Any
 
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
+from unlocked.training._cards import SLOTS
 from unlocked.workflow.rules import group_of
 from unlocked.workflow.snakemake_patches import _limit_group_time
 
@@ -42,6 +44,9 @@ class Executor:
             workflow.register_resource("turns", 1)
             if workflow.global_resources.get("gpu").value == 1:  # the default, which is meant for this machine's GPU
                 workflow.register_resource("gpu", CLUSTER_GPUS)
+        elif self.plan.runtime.get("device") == "cuda":
+            self._slots = tempfile.TemporaryDirectory(prefix="unlocked-")
+            os.environ[SLOTS] = self._slots.name
 
     def launcher(self) -> str:
         """Return the command that starts one process per worker, or an empty string if the job does so itself."""

@@ -130,7 +130,7 @@ class Setup:
         shipped results are used, and so are those that decide which runs there are.
         """
         all_values = runtime or self.plan.only_shipped
-        deciding = {"precision", *["reuse"] * self.chosen.pauses, *dotted(config._OwnMethods)}
+        deciding = {"precision", *["reuse"] * (not self.chosen.is_whole), *dotted(config._OwnMethods)}
         values = [
             f"{key}={'null' if value is None else value}"
             for key, value in self.plan.runtime.items()
@@ -332,6 +332,7 @@ def enter_environment(snakemake_python: str) -> None:
     With `--software-deployment-method conda`, the environment named by a rule takes precedence.
     """
     os.environ["PYTHONUTF8"] = "1"  # independent of the locale
+    os.environ["MPLBACKEND"] = "agg"  # a notebook passes on its own, which this environment may lack
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise each job would compile its imports again
     os.environ.pop("SLURM_STEP_NUM_TASKS", None)  # in the shell of `srun -n 4 --pty`, jobs are no ranks of that step
     os.environ["PYTHONPATH"] = os.pathsep.join([str(config.ROOT / "src"), os.environ.get("PYTHONPATH", "")])

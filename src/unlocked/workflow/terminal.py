@@ -69,8 +69,10 @@ class Brief(logging.Filter):
 
     told = True  # for subclasses of earlier releases; it has no effect here
 
-    def __init__(self, workflow: Any = None) -> None:
-        super().__init__()
+    def __init__(self, workflow: Any = None, name: str = "") -> None:
+        if isinstance(workflow, str):  # earlier releases took only the name, as `logging.Filter` does
+            workflow, name = None, workflow
+        super().__init__(name)
         self.workflow = workflow
 
     def filter(self, record: logging.LogRecord) -> bool:

@@ -150,10 +150,12 @@ def equalise(model: nn.Module, parameters: list[Tensor], group: dist.ProcessGrou
 
 
 def _broadcast(tensor: Tensor, group: dist.ProcessGroup | None, beside: Tensor) -> None:
-    """Copy rank 0's tensor to all ranks: as bytes and on the device of `beside`, which any backend can send."""
+    """Copy rank 0's tensor to all ranks: as bytes, on the CPU for gloo and else on the device of `beside`."""
     shard = local_shard(tensor)
     if shard.numel():
-        data = buffers.as_bytes(shard).to(beside.device, copy=True)
+        data = buffers.as_bytes(shard).to(
+            "cpu" if "gloo" in dist.get_backend_config(group) else beside.device, copy=True
+        )
         dist.broadcast(data, group=group, group_src=0)
         buffers.overwrite(tensor, data.view(shard.dtype).view(shard.shape))
 

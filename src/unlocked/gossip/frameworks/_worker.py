@@ -22,28 +22,30 @@ from unlocked.errors import SettingError, choose
 from unlocked.gossip.distributed import start
 from unlocked.gossip.distributed.async_gossip import AsyncGossip
 
-_STATE_FILE = "gossip.pt"  # in the folder of a checkpoint
+STATE_FILE = "gossip.pt"  # in the folder of a checkpoint
 _LAUNCH_VARIABLES = ("RANK", "LOCAL_RANK", "WORLD_SIZE", "LOCAL_WORLD_SIZE", "PMI_SIZE", "OMPI_COMM_WORLD_SIZE")
 _TRAININGS = itertools.count()
 
 
 @functools.cache
-def _take_over_launch() -> tuple[dist.Store, int, int, int]:
+def take_over_launch() -> tuple[dist.Store, int, int, int]:
     """Return a store that all ranks share, this rank, their number and the local rank. Hide them from frameworks."""
     place = launcher.set_rank_variables()
     if dist.is_initialized():
         store, rank, workers = dist.distributed_c10d._get_default_store(), dist.get_rank(), dist.get_world_size()
     else:
         store, rank, workers = next(dist.rendezvous("env://")) if place else (dist.HashStore(), 0, 1)
+    if workers > 1:
+        os.environ.pop("SLURM_NTASKS", None)  # by which Lightning would expect to manage the other tasks
     hidden = {name: os.environ.pop(name, "0") for name in _LAUNCH_VARIABLES}
     return store, rank, workers, int(hidden["LOCAL_RANK"])
 
 
-def _start_gossip(
+def start_gossip(
     model: nn.Module, optimizer: torch.optim.Optimizer, options: dict[str, Any], folders: Iterable[Any] = ()
 ) -> AsyncGossip:
     """Start gossip on all ranks. Raise `SettingError` if two of them share one of these `folders` of checkpoints."""
-    store, rank, workers, _ = _take_over_launch()
+    store, rank, workers, _ = take_over_launch()
     if needs_group := not dist.is_initialized():
         store = dist.PrefixStore(f"gossip-{next(_TRAININGS)}", store)
         dist.init_process_group("gloo", store=store, rank=rank, world_size=workers)
@@ -57,7 +59,7 @@ def _start_gossip(
             dist.destroy_process_group()
 
 
-class _Callback:
+class Callback:
     """What the callbacks of Lightning and transformers have in common."""
 
     def __init__(self, *, final_timeout: float = 3600.0, **options: Any) -> None:
@@ -65,7 +67,7 @@ class _Callback:
             choose("option", name, [*inspect.signature(AsyncGossip).parameters][2:-1])
         self._options = options
         self._final_timeout = start.seconds_of(final_timeout)
-        _, self.rank, self.workers, self.local_rank = _take_over_launch()
+        _, self.rank, self.workers, self.local_rank = take_over_launch()
         self.gossip: AsyncGossip | None = None
         self.averaged = 0
 

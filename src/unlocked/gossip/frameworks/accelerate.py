@@ -8,12 +8,12 @@ from typing import Any
 
 import torch
 from accelerate import Accelerator
-from accelerate.data_loader import prepare_data_loader
 from torch import nn
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.async_gossip import AsyncGossip
-from unlocked.gossip.frameworks._worker import _STATE_FILE, _start_gossip, _take_over_launch
+from unlocked.gossip.frameworks._sharding import shard_loader
+from unlocked.gossip.frameworks._worker import STATE_FILE, start_gossip, take_over_launch
 
 
 class GossipAccelerator(Accelerator):
@@ -29,13 +29,13 @@ class GossipAccelerator(Accelerator):
     """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        _, self.rank, self.workers, local_rank = _take_over_launch()
+        _, self.rank, self.workers, local_rank = take_over_launch()
         if torch.cuda.device_count() > 1 and not options.get("cpu"):  # not run on a GPU
             torch.cuda.set_device(local_rank % torch.cuda.device_count())
         super().__init__(*arguments, **options)
         if self.num_processes > 1:
             raise SettingError("num_processes", self.num_processes, "must be 1: create no other Accelerator before")
-        if self.dispatch_batches:
+        if self.dispatch_batches and self.workers > 1:
             raise SettingError("dispatch_batches", True, "must be False: workers would wait for rank 0's batches")
         self.project_configuration.project_dir = self._folder_of_rank(self.project_dir)
         self._gossip: AsyncGossip | None = None
@@ -53,27 +53,12 @@ class GossipAccelerator(Accelerator):
         """
         if not self._models:
             raise SettingError("model", type(model).__name__, "must pass through prepare(), or checkpoints lack it")
-        self._gossip = _start_gossip(model, optimizer, options)
+        self._gossip = start_gossip(model, optimizer, options)
         self._resume()
         return self._gossip
 
     def prepare_data_loader(self, data_loader: Any, device_placement: bool | None = None, **options: Any) -> Any:
-        if not getattr(data_loader, "_is_accelerate_prepared", False):
-            data_loader = prepare_data_loader(
-                data_loader,
-                self.device,
-                num_processes=self.workers,
-                process_index=self.rank,
-                split_batches=self.split_batches,
-                put_on_device=self.device_placement if device_placement is None else device_placement,
-                dispatch_batches=False,
-                even_batches=self.even_batches,
-                use_seedable_sampler=True,  # the same order on all ranks, without a message
-                data_seed=self.dataloader_config.data_seed or 0,
-                non_blocking=self.non_blocking,
-                use_stateful_dataloader=self.use_stateful_dataloader,
-            )
-            data_loader._is_accelerate_prepared = True
+        data_loader = shard_loader(self, data_loader, device_placement)
         return super().prepare_data_loader(data_loader, device_placement, **options)
 
     def save_state(self, output_dir: str | None = None, *arguments: Any, **options: Any) -> Any:
@@ -89,12 +74,12 @@ class GossipAccelerator(Accelerator):
 
     def _save_gossip(self, _models: object, _weights: object, folder: str) -> None:
         if self._gossip is None or self._gossip._closing:
-            Path(folder, _STATE_FILE).unlink(missing_ok=True)
+            Path(folder, STATE_FILE).unlink(missing_ok=True)
         else:
-            torch.save(self._gossip.state_dict(), Path(folder, _STATE_FILE))
+            torch.save(self._gossip.state_dict(), Path(folder, STATE_FILE))
 
     def _load_gossip(self, _models: object, folder: str) -> None:
-        path = Path(folder, _STATE_FILE)
+        path = Path(folder, STATE_FILE)
         self._restored = torch.load(path, map_location="cpu") if path.is_file() else None
 
     def _resume(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 from collections.abc import Mapping
 from typing import Any
 
@@ -13,6 +14,7 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked import optim, registry
 from unlocked.gossip import rules, topology
+from unlocked.gossip._options import parse_options
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.simulator import Engine
 from unlocked.gossip.workers import GradientSource
@@ -36,7 +38,8 @@ class _RuleEngine(Engine):
         self.stack = self.x.new_empty(min(self.most, run.workers) * self.batched, self.x.shape[1])
         self._name = run.method
         graph = topology.build(run.graph, run.workers, run.seed)
-        self._workers = [rules.RULES[run.method](x.clone(), graph, run.rate, rank) for rank, x in enumerate(self.x)]
+        rule = functools.partial(rules.RULES[run.method], **parse_options(run.method, run["options"]))
+        self._workers = [rule(x.clone(), graph.copy(), run.rate, rank) for rank, x in enumerate(self.x)]
         self.state()  # refuses now what a checkpoint would refuse later
 
     def _call(self, rank: int, method: str, *arguments: Any) -> Any:
@@ -55,7 +58,7 @@ class _RuleEngine(Engine):
             self._call(rank, "elapse", time)
         for rank, gradient, lr in zip(ranks, self._gradients(ranks, steps, source), rates, strict=True):
             optim.momentum_(self.m[rank], gradient, self.x[rank], self.sgd.decay, self.sgd.momentum)
-            self._call(rank, "descend", self.m[rank], lr)
+            self._call(rank, "descend", self.m[rank].clone(), lr)
             if self.read is not self.x:
                 self.read[rank] = self.x[rank]
 
@@ -91,7 +94,7 @@ class _RuleEngine(Engine):
         for name, tensor in super().state().items():
             tensor.copy_(state[name])
         for worker, saved in zip(self._workers, state["workers"], strict=True):
-            vars(worker).update(tree_map_only(Tensor, lambda tensor: tensor.to(self.x.device, copy=True), saved))
+            vars(worker).update(tree_map_only(Tensor, lambda tensor: tensor.to(self.x.device), copy.deepcopy(saved)))
 
 
 class _RuleTraining(GossipTraining):

@@ -8,8 +8,9 @@ from __future__ import annotations
 import torch
 from torch import Tensor, nn
 
-from unlocked import optim, seeding
-from unlocked.gossip.workers import Evaluator, Streams, flat_parameters
+from unlocked import optim, registry, seeding
+from unlocked.gossip._modules import Modules
+from unlocked.gossip.workers import Evaluator, Networks, Streams, flat_parameters
 from unlocked.papers.acid.settings import NetworkRun
 from unlocked.papers.base import Measurement
 from unlocked.vision import models
@@ -25,7 +26,17 @@ def build_model(run: NetworkRun, data: Dataset, seed: int | None = None) -> nn.M
     model = models.build(run.model.name, **shape, width=run.model.width, seed=chosen).to(run.runtime.device)
     # channels_last makes ResNets a tenth faster on CPUs. Small nets gain nothing from it, and they need the default
     # layout so that several workers can be computed as one batch.
-    return model.to(memory_format=torch.channels_last) if has_batch_norm(model) else model
+    return model.to(memory_format=torch.channels_last) if has_batch_norm(model) and not is_users(run) else model
+
+
+def is_users(run: NetworkRun) -> bool:
+    """Return whether the run's network is a user's, which takes none of the fast paths."""
+    return registry.is_users("model", run.model.name)
+
+
+def choose_networks(run: NetworkRun) -> type[Networks]:
+    """Return the class that computes the workers' gradients."""
+    return Modules if is_users(run) else Networks
 
 
 def initial_parameters(run: NetworkRun, data: Dataset, model: nn.Module) -> Tensor:

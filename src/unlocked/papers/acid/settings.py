@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from unlocked.gossip import rules, topology
+from unlocked.gossip._options import parse_options
 from unlocked.gossip.clock import Clock, Slowdown
 from unlocked.gossip.momentum import DYNAMICS
 from unlocked.gossip.schedule import PAIRINGS
@@ -51,6 +52,7 @@ EIGEN_SECONDS = 1e-9  # cost of the graph's constants, divided by the number of 
 WORKER_SECONDS = 2e-4  # cost of a worker's random generators
 WORKER_BYTES = 20_000
 AVERAGED_NUMBER = 2e-9  # seconds per parameter and averaging
+_AVERAGED_ON_GPU = 2e-10  # the same, from 180 bytes of traffic at 900 GB/s; not measured
 LAYERS = {"mlp": 0.6, "conv": 4.0, "resnet18": 20.0, "resnet50": 50.0}  # factors on OVERHEAD: each layer adds its own
 MEASURES_OF_DISAGREEMENT = 6  # forward passes over the images per measurement
 MARKS = {"strength": "c", "optim.clip": "clip"}  # prefixes of these values in a run's name
@@ -267,11 +269,14 @@ class NetworkRun(AcidRun):
         gradients = self.total_gradients
         gossip = bookkeeping(self, self.total_gradients)
         overhead = OVERHEAD[kind] * (LAYERS.get(self.model.name, 1.0) if kind == "cpu" else 1.0)
-        seconds = gradients * overhead + gossip.seconds + self.averagings * net.parameters * AVERAGED_NUMBER
+        averaging = net.parameters * (AVERAGED_NUMBER if kind == "cpu" else _AVERAGED_ON_GPU)
+        seconds = gradients * overhead + gossip.seconds + self.averagings * averaging
         images = 3 * gradients * self.optim.batch_size + self.evaluated_images
         seconds += images * net.forward_macs / THROUGHPUT[kind]
         seconds += self.decoding_seconds(gradients * self.optim.batch_size + self.evaluated_images)
-        numbers = (3 * self.workers + 2) * net.parameters + net.activations * self.optim.batch_size
+        copies = self.workers if isinstance(self, Gossip) else self.processes
+        vectors = 3 + (self.get("gradient_read", "event") != "event")
+        numbers = (vectors * copies + 2) * net.parameters + net.activations * self.optim.batch_size
         memory = PROCESS_MB * self.processes + gossip.memory_mb + round((4 * numbers + self.data.bytes) / 2**20)
         return CostEstimate(gradients, round(seconds, 1), memory)
 
@@ -353,6 +358,11 @@ class _RuleRun(Baseline):
 
     trainer: ClassVar[str] = "unlocked.papers.acid._rules._RuleTraining"
     method: str = setting("baseline", "the rule", names=rules.RULES)
+    options: tuple[str, ...] = setting((), "arguments of the rule, each set like `options.beta=0.5`", later=True)
+
+    def check(self) -> None:
+        super().check()
+        parse_options(self.method, self.options)
 
 
 @dataclass(frozen=True)

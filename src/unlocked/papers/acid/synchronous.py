@@ -11,7 +11,7 @@ import torch
 
 from unlocked import optim
 from unlocked.gossip import clock as clocks
-from unlocked.gossip.workers import Networks, flat_parameters
+from unlocked.gossip.workers import flat_parameters
 from unlocked.papers.acid import common
 from unlocked.papers.acid.settings import AllReduce
 from unlocked.papers.base import Measurement, spans
@@ -39,9 +39,11 @@ class AllReduceTraining:
         self.x = flat_parameters(model)
         self.gradient = torch.zeros_like(self.x)
         self.m = torch.zeros_like(self.x)
-        self.networks = Networks(model, data, self.streams, self.x[None], precision=run.runtime.precision)
+        self.networks = common.choose_networks(run)(
+            model, data, self.streams, self.x[None], precision=run.runtime.precision
+        )
         self.losses = torch.zeros(2, dtype=torch.float64, device=self.x.device)  # sum and number of losses
-        at_once = 1 if has_batch_norm(model) else max(1, POOLED_IMAGES // run.optim.batch_size)
+        at_once = 1 if has_batch_norm(model) or common.is_users(run) else max(1, POOLED_IMAGES // run.optim.batch_size)
         self.groups = [range(run.workers)[first : first + at_once] for first in range(0, run.workers, at_once)]
         self.cuts = spans(self.steps, run.evaluation.points)
         self.spans = len(self.cuts)

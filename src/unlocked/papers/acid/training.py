@@ -12,6 +12,7 @@ import torch
 from torch import nn
 
 from unlocked import seeding
+from unlocked._utils.console import say
 from unlocked.errors import SettingError
 from unlocked.gossip import clock as clocks
 from unlocked.gossip import schedule as schedules
@@ -20,7 +21,7 @@ from unlocked.gossip.quadratic import Quadratic
 from unlocked.gossip.schedule import COMMUNICATION, GRADIENT, Schedule
 from unlocked.gossip.simulator import Engine, consensus
 from unlocked.gossip.stacked import chain
-from unlocked.gossip.workers import GradientSource, Networks
+from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd, mean_loss_
 from unlocked.papers.acid import common, gossip
 from unlocked.papers.acid.settings import Baseline
@@ -42,6 +43,10 @@ def is_batched(run: Baseline, model: nn.Module, size: int) -> bool:
     `size` is the number of parameters. Raises `SettingError` if the settings demand `batched` execution for a network
     with BatchNorm.
     """
+    if common.is_users(run):
+        if run.runtime.execution == "batched":
+            say(f"execution = batched is for built-in networks: {run.model.name} is computed worker by worker")
+        return False
     if run.runtime.execution == "batched" and has_batch_norm(model):
         raise SettingError("runtime.execution", "batched", f"needs a network without BatchNorm, not {run.model.name}")
     if run.runtime.precision != "float32":
@@ -117,7 +122,7 @@ class GossipTraining(Simulated):
             read_averagings=run.gradient_read == "stored",
         )
         self.streams = common.streams_of(run, data)
-        self.networks = Networks(
+        self.networks = common.choose_networks(run)(
             model, data, self.streams, engine.read, run.optim.clip, precision=run.runtime.precision
         )
         self.measures = gossip.Measures(run, model, data)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import copy
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from itertools import zip_longest
 from typing import Any
@@ -11,9 +13,11 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
-from unlocked import seeding
+from unlocked import registry, seeding
 from unlocked.forward_gradient import guesses
+from unlocked.forward_gradient._guess_state import GuessStates
 from unlocked.forward_gradient.estimator import Estimate, estimate
+from unlocked.forward_gradient.passes import copy_if_modified
 from unlocked.papers.forward_gradient.settings import ForwardRun, Trained
 from unlocked.vision import auxiliary, blocks, evaluate
 from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
@@ -41,6 +45,7 @@ class Net(nn.Module):
         self.auxiliaries = auxiliaries
         self.guess_auxiliaries = guess_auxiliaries
         self.probes = probes
+        self.guess_states: GuessStates | None = None
 
     def forward(self, features: Tensor) -> Tensor:
         """Return the scores of all auxiliary nets, then of the probes: images (N, C, H, W) to (nets, N, classes)."""
@@ -48,7 +53,7 @@ class Net(nn.Module):
         of_probes = []
         for block, head, probe in zip_longest(self.blocks, self.auxiliaries, self.probes or ()):
             features = block(features)
-            scores.append(head(features))
+            scores.append(head(copy_if_modified(head, features)))
             if probe is not None:
                 of_probes.append(probe(features))
         return torch.stack(scores + of_probes)
@@ -67,7 +72,26 @@ def build(run: ForwardRun, data: Dataset, norm: str = "batch") -> Net:
     if isinstance(run, Trained) and run.method.has_guess_nets:
         own = auxiliaries(run, data, run.heads, seeding.integer(run.seed, "guess auxiliaries"), norm)
     body = _blocks(run, data, norm).modules.to(run.runtime.device)
-    return Net(body, auxiliaries(run, data, run.heads, run.seed, norm), own, probes)
+    net = Net(body, auxiliaries(run, data, run.heads, run.seed, norm), own, probes)
+    if isinstance(run, Trained) and run.method.of_guess.takes_block:
+        net.guess_states = GuessStates(len(body))
+    return net
+
+
+def has_users_code(run: ForwardRun) -> bool:
+    """Return whether a part of the net or of the method is a user's, about which nothing may be assumed."""
+    names = {
+        "model": run.model.name,
+        "auxiliary net": run.heads,
+        "guess": run.get("guess"),
+        "target": run.get("target"),
+    }
+    return any(registry.is_users(kind, name) for kind, name in names.items())
+
+
+def is_channels_last(run: Trained) -> bool:
+    """Return whether tensors have this memory layout, in which users' code could not `view` them."""
+    return run.runtime.channels_last and not has_users_code(run)
 
 
 def auxiliaries(run: ForwardRun, data: Dataset, name: str, seed: int, norm: str = "batch") -> nn.ModuleList:
@@ -93,7 +117,7 @@ def execute_as_set_(net: Net, run: Trained) -> None:
 
     The parameters keep their names and values.
     """
-    if run.runtime.channels_last:
+    if is_channels_last(run):
         net.to(memory_format=torch.channels_last)
     if run.runtime.compile:
         from torch._functorch import config  # torch does not import it by itself
@@ -133,10 +157,26 @@ def estimated(
         method,
         generator=noise(run, *names),
         guess_auxiliaries=net.guess_auxiliaries,
+        guess_states=net.guess_states.states if net.guess_states else None,
         measure=measure,
         probes=None if measure else net.probes,
         **options,
     )
+
+
+@contextmanager
+def testing(net: Net, run: Trained, data: Dataset) -> Iterator[Net]:
+    """Yield what `tested` returns. A built-in net serves itself, as copying a small one takes as long as its test."""
+    if has_users_code(run) or run.runtime.compile:
+        yield tested(net, run, data)
+        return
+    buffers = [(buffer, buffer.clone()) for buffer in net.buffers()]
+    try:
+        yield _prepare_test_(net, run, data)
+    finally:
+        net.train()
+        for buffer, before in buffers:
+            buffer.copy_(before)
 
 
 def tested(net: Net, run: Trained, data: Dataset) -> Net:
@@ -144,7 +184,10 @@ def tested(net: Net, run: Trained, data: Dataset) -> Net:
 
     Its BatchNorm statistics are those that the setting `test_statistics` selects.
     """
-    net = copy.deepcopy(net)
+    return _prepare_test_(copy.deepcopy(net), run, data)
+
+
+def _prepare_test_(net: Net, run: Trained, data: Dataset) -> Net:
     if run.test_statistics == "recalibrate":
         batches = run.evaluation.recalibration_batches
         size = run.optim.batch_size

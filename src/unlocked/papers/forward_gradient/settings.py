@@ -117,7 +117,7 @@ class Measure(Settings):
 class BlockRuntime(NetworkRuntime):
     """How the blocks are executed."""
 
-    channels_last: bool = setting(True, "use torch's memory layout channels_last, which is faster on CPUs and GPUs")
+    channels_last: bool = setting(True, "use torch's faster memory layout channels_last, unless the run has a plugin")
     compile: bool = setting(False, "compile the blocks with torch.compile; needs a C++ compiler")
 
 
@@ -375,7 +375,10 @@ class Projected(Trained):
 
     def factor(self) -> float:
         space = "activity" if self.space == "activity" else self.place
-        factor = FACTORS[space.removesuffix("_per_block"), guesses.get(self.guess).source] * self.method.tangents
+        factor = (
+            FACTORS[space.removesuffix("_per_block"), "noise" if guesses.get(self.guess).source == "noise" else "head"]
+            * self.method.tangents
+        )
         factor *= LOCAL_TARGET if self.target == "local" else 1.0
         factor *= SPAN if self.span else 1.0
         if self.mode == "forward_mode":
@@ -420,7 +423,7 @@ class HeadGuess(Projected):
     guess: str = setting(
         "local",
         "gradient of auxiliary nets that are trained (local), redrawn in every step (ntk) or fixed (fixed_ntk)",
-        names=lambda: guesses_from("head"),
+        names=lambda: guesses_from("head") + guesses_from("error"),
     )
     auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.HEADS)
 

@@ -65,6 +65,10 @@ class ForwardTraining:
         self.net = network.build(run, data)
         network.execute_as_set_(self.net, run)
         self.named = dict(self.net.named_parameters())
+        self._is_channels_last = network.is_channels_last(run)
+        first = {parameter: name for name, parameter in self.named.items()}
+        every = self.net.named_parameters(remove_duplicate=False)
+        self._shared = {name: first[parameter] for name, parameter in every if name not in self.named}
         self.buffers: dict[str, Tensor] = {}  # SGD's momentum, for parameters that have been updated
         self.blocks = len(self.net.blocks)
         # loss and number of correct predictions of every block, then of every probe, summed since the last evaluation
@@ -99,11 +103,14 @@ class ForwardTraining:
         runtime = self.run.runtime
         images, labels = self.batch(number)
         network.redraw_(self.net, self.run, number)
-        if runtime.channels_last:
+        if self._is_channels_last:
             images = images.contiguous(memory_format=torch.channels_last)
         found = network.estimated(
             self.net, self.run, images, labels, number, update_statistics=True, precision=runtime.precision
         )
+        for name, first in self._shared.items():
+            if name in found.gradients:
+                found.gradients[first] = found.gradients.get(first, 0) + found.gradients[name]
         # parameters without a gradient are not updated at all, not even by weight decay or momentum
         stepped = {name: parameter for name, parameter in self.named.items() if name in found.gradients}
         lr = sgd.lr * self.factor(number)
@@ -136,8 +143,8 @@ class ForwardTraining:
     def measure(self, spans: int) -> Measurement:
         """Evaluate the net and every block, and compare target, guess, estimate and true gradient."""
         step = self.cuts[spans - 1].stop if spans else 0
-        tested = network.tested(self.net, self.run, self.data)
-        metrics = by_block("test", *network.accuracy_and_loss(tested, self.data.test), self.blocks)
+        with network.testing(self.net, self.run, self.data) as tested:
+            metrics = by_block("test", *network.accuracy_and_loss(tested, self.data.test), self.blocks)
         self.best = metrics["best_test_accuracy"] = max(self.best, metrics["test_accuracy"])
         since_last = self.glance(step)
         self.sums.zero_()
@@ -183,9 +190,11 @@ class ForwardTraining:
         net = self.net
         order = seeding.generator(self.run.seed, "measured batches").permutation(len(self.data.train))
         images, labels = self.data.train.batch(np.sort(order[number * size : (number + 1) * size]))
-        if self.run.method.of_guess.redrawn:
+        if network.has_users_code(self.run):
             net = copy.deepcopy(net)
-            network.redraw_(net, self.run, "measure", step, number)
+        elif self.run.method.of_guess.redrawn:
+            net = network.Net(net.blocks, *copy.deepcopy((net.auxiliaries, net.guess_auxiliaries)))
+        network.redraw_(net, self.run, "measure", step, number)
         return network.estimated(net, self.run, images, labels, "measure", step, number, measure=True).measures
 
     def counts(self) -> dict[str, Any]:

@@ -44,16 +44,21 @@ class _Batches:
 
         Raises `DataError` with the file's name if an image cannot be decoded.
         """
-        return self._serve(torch.as_tensor(indices, device=self.labels.device), None if seed is None else [seed])
+        return self._serve(self._move_indices(indices), None if seed is None else [seed])
 
     def batch_groups(self, indices: Indices, seeds: Sequence[int] | None = None) -> tuple[Tensor, Tensor]:
         """Return L batches at once for indices (L, B): images (L, B, C, H, W) and labels (L, B).
 
         Entry l is identical to `batch(indices[l], seeds[l])`.
         """
-        indices = torch.as_tensor(indices, device=self.labels.device)
+        indices = self._move_indices(indices)
         images, labels = self._serve(indices.flatten(), seeds)
         return images.view(*indices.shape, *images.shape[1:]), labels.view(indices.shape)
+
+    def _move_indices(self, indices: Indices) -> Tensor:
+        """Return indices on the device of the labels, without waiting for its work."""
+        indices = torch.as_tensor(indices)
+        return indices.to(self.labels.device, non_blocking=indices.is_cpu)
 
     def _serve(self, indices: Tensor, seeds: Sequence[int] | None) -> tuple[Tensor, Tensor]:
         pixels = self._pixels(indices, None if self.augmentation == "none" else seeds)

@@ -21,14 +21,15 @@ import networkx as nx
 import torch
 from torch import Tensor
 
+from unlocked import seeding
 from unlocked._utils.console import say
+from unlocked._utils.generators import GlobalGenerators
 from unlocked.errors import named
 from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.rendezvous import interface_address
 from unlocked.gossip.distributed.vectors import Vectors
 from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, Channel, start_thread
-from unlocked.gossip.workers import Networks
 from unlocked.papers.acid import common, gossip
 from unlocked.papers.acid.processes.state import State, Tally, count
 from unlocked.papers.acid.settings import Gossip, ProcessRun
@@ -120,10 +121,12 @@ class Worker:
             self.vectors, graph, self.number, seed=run.seed, key=self.key, timeout=runtime.timeout, **schedule
         )
         model = common.build_model(run, self.data)
+        if common.is_users(run):
+            GlobalGenerators([device]).seed(seeding.integer(run.seed, "worker", self.number))
         # The network's parameters are views of `vectors.read`, the copy of x at which gradients are computed. Autograd
         # computes them (`written_out=False`), as for DistributedDataParallel, so that real times only differ by method.
         read = self.vectors.read[None]
-        self.networks = Networks(
+        self.networks = common.choose_networks(run)(
             model, self.data, self.streams, read, run.optim.clip, written_out=False, precision=runtime.precision
         )
         self.sgd = common.sgd_of(run, model, run.total_gradients)

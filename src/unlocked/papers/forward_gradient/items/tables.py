@@ -27,7 +27,7 @@ ACCURACIES = ("test_accuracy", "train_accuracy", "best_test_accuracy")
 
 def guess_order() -> list[str]:
     """Return the guesses in the order of tables: the target itself, none, those from auxiliary nets, noise."""
-    order = ("target", "nothing", "head", "noise")
+    order = ("target", "nothing", "head", "error", "noise")
     return sorted(guesses.names(), key=lambda name: order.index(guesses.get(name).source))
 
 

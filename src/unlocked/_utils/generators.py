@@ -1,0 +1,65 @@
+"""The global random generators of torch on any device, of NumPy and of Python."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+
+class TorchGenerators:
+    """torch's generators of the CPU and of some other devices."""
+
+    def __init__(self, devices: Iterable[torch.device | str] = ()) -> None:
+        self._devices = [one for one in dict.fromkeys(map(torch.device, devices)) if one.type not in ("cpu", "meta")]
+
+    def get_state(self) -> list[Tensor]:
+        return [torch.get_rng_state(), *(getattr(torch, one.type).get_rng_state(one) for one in self._devices)]
+
+    def set_state(self, states: Sequence[Tensor]) -> None:
+        """Set the states. Those of devices that only one side has are left out, as after a move to another machine."""
+        torch.set_rng_state(states[0])
+        for device, state in zip(self._devices, states[1:], strict=False):
+            getattr(torch, device.type).set_rng_state(state, device)
+
+    def seed(self, seed: int) -> None:
+        """Seed these generators; `torch.manual_seed` would also seed those of all other GPUs."""
+        torch.default_generator.manual_seed(seed)
+        for device in self._devices:
+            module = getattr(torch, device.type)
+            if generators := getattr(module, "default_generators", None):
+                generators[device.index or 0].manual_seed(seed)
+            else:
+                (getattr(module, "manual_seed", None) or module.manual_seed_all)(seed)
+
+    @contextmanager
+    def forked(self) -> Iterator[None]:
+        """Undo all draws inside this context."""
+        states = self.get_state()
+        try:
+            yield
+        finally:
+            self.set_state(states)
+
+
+class GlobalGenerators(TorchGenerators):
+    """The same with those of Python and NumPy, from which users' code may draw. States are plain values and tensors."""
+
+    def get_state(self) -> list[Any]:
+        kind, keys, *rest = np.random.get_state()  # noqa: NPY002 - the global one is meant
+        return [random.getstate(), (kind, np.asarray(keys).tolist(), *rest), *super().get_state()]
+
+    def set_state(self, states: Sequence[Any]) -> None:
+        random.setstate(states[0])
+        np.random.set_state(states[1])  # noqa: NPY002
+        super().set_state(states[2:])
+
+    def seed(self, seed: int) -> None:
+        random.seed(seed)
+        np.random.seed(seed % 2**32)  # noqa: NPY002
+        super().seed(seed)

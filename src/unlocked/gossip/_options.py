@@ -1,0 +1,29 @@
+"""A gossip rule's own settings: the keyword arguments of its constructor that have a default."""
+
+from __future__ import annotations
+
+import inspect
+import json
+from collections.abc import Iterable
+from typing import Any
+
+from unlocked.errors import SettingError
+from unlocked.gossip.rules import RULES
+from unlocked.settings import Rule, Spec
+
+
+def parse_options(rule: str, options: Iterable[str]) -> dict[str, Any]:
+    """Return the arguments that texts like `beta=0.5` stand for. Each must have the type of its default."""
+    parameters = [*inspect.signature(RULES[rule]).parameters.values()][4:]
+    defaults = {one.name: one.default for one in parameters if one.default is not one.empty}
+    arguments = {}
+    for name, _, text in (option.partition("=") for option in options):
+        if name not in defaults:
+            raise SettingError(f"options.{name}", text, f"{rule} takes {', '.join(defaults) or 'no options'}")
+        try:
+            arguments[name] = json.loads(text)
+        except ValueError:
+            arguments[name] = text
+        if (kind := type(defaults[name])) in (bool, int, float, str):
+            arguments[name] = Spec(f"options.{name}", kind, False, False, None, Rule()).checked(arguments[name])
+    return arguments

@@ -1,0 +1,34 @@
+"""Spreads the trainings of one workflow over the GPUs of its machine. Not run on a GPU."""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from unlocked.papers.run import Run
+from unlocked.store.integrity import try_lock
+
+SLOTS = "UNLOCKED_GPU_SLOTS"  # environment variable of jobs: a folder with a lock for each training under way
+
+
+@contextmanager
+def claim_card(runs: Sequence[Run]) -> Iterator[list[Run]]:
+    """Hold the first free slot, and yield the runs with its GPU in place of the device `cuda`."""
+    from unlocked.planning import gpus  # imports torch
+
+    movable = [run for run in runs if run.device == "cuda" and run.processes == 1]
+    if not (movable and os.path.isdir(os.environ.get(SLOTS, "")) and gpus.count() > 1):
+        yield list(runs)
+        return
+    for slot in itertools.count():
+        with Path(os.environ[SLOTS], str(slot)).open("a") as lock:
+            if try_lock(lock) is not False:
+                device = f"cuda:{slot % gpus.count()}"
+                yield [
+                    replace(run, runtime=replace(run.runtime, device=device)) if run in movable else run for run in runs
+                ]
+                return

@@ -1,0 +1,262 @@
+"""What a user's code remembers outside the training: global generators, and the variables of its own modules.
+
+Every run starts from the same such state, a checkpoint holds it, and an evaluation leaves it as it was. The variables
+are found by following the registered objects: their attributes, closures and the global names that they use.
+"""
+
+from __future__ import annotations
+
+import functools
+import random
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from types import CellType, FunctionType, MethodType, ModuleType
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.utils._pytree import tree_map_only
+
+from unlocked._utils.generators import GlobalGenerators
+from unlocked.fingerprint._objects import is_library, list_instructions
+from unlocked.papers.run import Run
+
+Saved = tuple[str, Any]  # the kind of a value, and its content as tensors and plain values
+_ATOMS = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype, torch.device)
+_SEQUENCES = {kind.__name__: kind for kind in (list, tuple, deque)}
+_ABSENT = object()
+_LAST: list[tuple[PluginState, Saved, Saved]] = []  # the latest run's variables before and after it
+
+
+class PluginState:
+    """Saves and restores the state of a run's plugins. Does nothing for a run without any."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._entries = run._list_plugins()
+        self._generators = GlobalGenerators([run.device])
+
+    def save(self) -> dict[str, Any] | None:
+        return {"generators": self._generators.get_state(), "variables": self._read()} if self._entries else None
+
+    def restore(self, state: dict[str, Any] | None) -> None:
+        """Raises `ValueError` if the state had an object that neither exists now nor could be saved."""
+        if state:
+            self._generators.set_state(state["generators"])
+            self._write(state["variables"])
+
+    @contextmanager
+    def unchanged(self) -> Iterator[None]:
+        """Undo what happens to the state inside this context."""
+        state = self.save()
+        yield
+        self.restore(state)
+
+    @contextmanager
+    def fresh(self) -> Iterator[None]:
+        """Start a run from its seed, and note what it changes. The user can look at that until the next run."""
+        if not self._entries:
+            yield
+            return
+        rewind()
+        self._generators.seed(self._run.seed)
+        before = self._read()
+        try:
+            yield
+        finally:
+            _LAST[:] = [(self, before, self._read())]
+
+    def _read(self) -> Saved:
+        return _Walk(self._entries).save(tuple(entry.value for entry in self._entries))
+
+    def _write(self, saved: Saved) -> None:
+        _Walk(self._entries, self._run.device).load(tuple(entry.value for entry in self._entries), saved)
+
+
+def rewind() -> None:
+    """Undo what the latest run has done to its plugins' variables, unless the user has changed them since."""
+    while _LAST:
+        state, before, after = _LAST.pop()
+        if _is_same(state._read(), after):
+            state._write(before)
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    if type(one) is not type(other):
+        return False
+    if isinstance(one, Tensor):
+        return bool(one.nan_to_num().equal(other.nan_to_num()))
+    if isinstance(one, (list, tuple)):
+        return len(one) == len(other) and all(map(_is_same, one, other))
+    return _is_same([*one.items()], [*other.items()]) if isinstance(one, dict) else repr(one) == repr(other)
+
+
+def _is_atom(value: Any) -> bool:
+    return type(value) in _ATOMS or (type(value) is tuple and all(map(_is_atom, value)))
+
+
+class _Globals:
+    """The global variables that a function names, as attributes."""
+
+    def __init__(self, function: FunctionType) -> None:
+        self.__dict__ = function.__globals__
+
+
+class _Walk:
+    """One pass over all that some entries reach. An object that is reached twice is saved once."""
+
+    def __init__(self, entries: Sequence[Any], device: str = "cpu") -> None:
+        self._files = [entry.file for entry in entries]
+        self._roots = [id(entry.value) for entry in entries]
+        self._device = device
+        self._numbers: dict[int, int] = {}
+        self._objects: list[Any] = []
+
+    def _is_users(self, module: str | None) -> bool:
+        return not all(is_library(module, file) for file in self._files)
+
+    def _list_places(self, value: Any) -> dict[str, tuple[Any, str]]:
+        """Return the variables of an object by a key, each as its owner and the name of the attribute."""
+        names: list[str] = [name for kind, own in _PARTS.items() if isinstance(value, kind) for name in own]
+        if isinstance(value, FunctionType):
+            return self._list_variables(value)
+        module = value.__name__ if isinstance(value, ModuleType) else getattr(value, "__module__", "builtins")
+        if not names and (
+            self._is_users(module or "builtins") or isinstance(value, nn.Module) or id(value) in self._roots
+        ):
+            names += [
+                name
+                for name, part in getattr(value, "__dict__", {}).items()
+                if name[:2] != "__" or isinstance(part, FunctionType)
+            ]
+            names.append("__bases__" if isinstance(value, type) else "__class__")
+        return {name: (value, name) for name in names}
+
+    def _list_variables(self, function: FunctionType) -> dict[str, tuple[Any, str]]:
+        places: dict[str, tuple[Any, str]] = {name: (function, name) for name in vars(function)}
+        if self._is_users(function.__globals__.get("__name__")):
+            places |= {name: (function, name) for name in ("__closure__", "__defaults__", "__kwdefaults__")}
+            used = (name for operation, name in list_instructions(function.__code__) if operation.endswith("_GLOBAL"))
+            places |= {f"global {name}": (_Globals(function), name) for name in used if name in function.__globals__}
+        return places
+
+    def save(self, value: Any) -> Saved:
+        if _is_atom(value) or isinstance(value, np.generic):
+            return "atom", value.item() if isinstance(value, np.generic) else value
+        if id(value) in self._numbers:
+            return "again", self._numbers[id(value)]
+        self._numbers[id(value)] = len(self._objects)
+        self._objects.append(value)
+        if isinstance(value, dict):
+            return "dict", [(self.save(key), self.save(part)) for key, part in value.items()]
+        if type(value) in _SEQUENCES.values():
+            return type(value).__name__, [*map(self.save, value)]
+        places = self._list_places(value).items()
+        return _save_leaf(value) or ("object", {key: self.save(getattr(*place, None)) for key, place in places})
+
+    def load(self, value: Any, saved: Saved) -> Any:
+        """Return a saved value: `value` itself, changed in place, where that is possible."""
+        kind, content = saved
+        if kind in ("atom", "again"):
+            is_kept = (
+                kind == "atom"
+                and (_is_atom(value) or isinstance(value, np.generic))
+                and _is_same(self.save(value), saved)
+            )
+            return value if is_kept else content if kind == "atom" else self._objects[content]
+        number = len(self._objects)
+        self._objects.append(value)
+        if kind == "dict":
+            loaded = self._load_dict(value, content)
+        elif kind in _SEQUENCES:
+            loaded = self._load_sequence(value, _SEQUENCES[kind], content)
+        elif kind == "object":
+            loaded = self._load_object(value, content)
+        else:
+            loaded = _load_leaf(value, kind, content, self._device)
+        self._objects[number] = loaded
+        return loaded
+
+    def _load_dict(self, value: Any, content: list[tuple[Saved, Saved]]) -> Any:
+        value = value if isinstance(value, dict) else {}
+        keys = iter(value)
+        loaded = {}
+        for saved_key, part in content:
+            key = self.load(next(keys, _ABSENT), saved_key)
+            loaded[key] = self.load(value.get(key, _ABSENT), part)
+        value.clear()
+        value.update(loaded)
+        return value
+
+    def _load_sequence(self, value: Any, kind: Any, content: list[Saved]) -> Any:
+        value = value if type(value) is kind else kind()
+        present = iter(value)
+        parts = [self.load(next(present, _ABSENT), part) for part in content]
+        if kind is tuple:
+            return value if [*map(id, parts)] == [*map(id, value)] else tuple(parts)
+        value.clear()
+        value.extend(parts)
+        return value
+
+    def _load_object(self, value: Any, content: dict[str, Saved]) -> Any:
+        if value is _ABSENT or _is_atom(value):
+            raise ValueError("a plugin has made an object during training that is no tensor, number, list or dict")
+        places = self._list_places(value)
+        for key in places.keys() - content.keys():
+            delattr(*places[key])
+        for key, part in content.items():
+            name = key.removeprefix("global ")
+            owner = value if name == key else _Globals(value)
+            if (loaded := self.load(present := getattr(owner, name, None), part)) is not present or key not in places:
+                setattr(owner, name, loaded)
+        return value
+
+
+_PARTS = {
+    CellType: ("cell_contents",),
+    MethodType: ("__self__", "__func__"),
+    functools.partial: ("func", "args", "keywords"),
+}
+
+
+def _save_leaf(value: Any) -> Saved | None:
+    """Return the content of a tensor, an array or a generator; None for anything else."""
+    if isinstance(value, Tensor):
+        return "tensor", (value.detach().to("cpu", copy=True), value.is_cpu)
+    if isinstance(value, np.ndarray) and value.dtype.kind in "biufc":
+        return "array", torch.from_numpy(value.copy())
+    if isinstance(value, torch.Generator):
+        return "torch", value.get_state()
+    if isinstance(value, (np.random.Generator, np.random.RandomState)):
+        state = value.bit_generator.state if isinstance(value, np.random.Generator) else value.get_state(legacy=False)
+        return "numpy", tree_map_only(np.ndarray, np.ndarray.tolist, state)
+    if type(value) is set and all(map(_is_atom, value)):
+        return "set", sorted(value, key=repr)
+    return ("python", value.getstate()) if type(value) is random.Random else None
+
+
+def _load_leaf(value: Any, kind: str, content: Any, device: str) -> Any:
+    if kind == "tensor":
+        tensor, is_cpu = content
+        if isinstance(value, nn.Parameter):
+            value.data = tensor.to(value.device, copy=True)
+            return value
+        is_same = isinstance(value, Tensor) and _is_same(_save_leaf(value), (kind, content))
+        return value if is_same else tensor.to("cpu" if is_cpu else device, copy=True)
+    if kind in ("array", "set"):
+        is_same = _is_same(_save_leaf(value), (kind, content))
+        return value if is_same else content.numpy().copy() if kind == "array" else set(content)
+    return _load_generator(value, kind, content)
+
+
+def _load_generator(value: Any, kind: str, state: Any) -> Any:
+    if value is _ABSENT or value is None:
+        makers: dict[str, Any] = {"torch": torch.Generator, "numpy": np.random.default_rng, "python": random.Random}
+        value = makers[kind]()
+    if isinstance(value, np.random.Generator):
+        value.bit_generator.state = state
+    else:
+        (value.setstate if kind == "python" else value.set_state)(state)
+    return value
