@@ -1,6 +1,6 @@
 # Image with the whole artifact and its environment: docker build -t unlocked .
 #   docker run --rm -v "$PWD/out:/out" unlocked acid_figure_1 --config results=/out/results figures=/out/figures
-#   docker run --rm unlocked test -m "not slow and not slurm"
+#   docker run --rm unlocked test
 # Arguments after the image's name are passed to reproduce.py. To use an NVIDIA GPU, add --gpus all and device=cuda.
 FROM python:3.12-slim
 RUN apt-get update \

@@ -7,7 +7,7 @@
     python3 reproduce.py report            show all of them on one page, results/quick/report.html
     python3 reproduce.py -n                show what would be done
     python3 reproduce.py --config scale=reduced device=cuda     change settings, see docs/settings.md
-    python3 reproduce.py test              run the tests
+    python3 reproduce.py test              run the core tests; -m "not long" runs all but the longest
     python3 reproduce.py doctor            run any command of .venv/bin/unlocked, e.g. report --scale reduced
 
 Other arguments are passed on to Snakemake (`.venv/bin/snakemake --help` lists them) or to pytest. All cores are used
@@ -30,11 +30,15 @@ ROOT = Path(__file__).resolve().parent
 VENV = ROOT / ".venv"
 PYTHON = VENV / "bin" / "python"
 STAMP = VENV / "made-from"
+_UNTESTED = VENV / "lacks-test-tools"
+_TESTS_ONLY = "\n# Only for tests"  # begins the second part of requirements.lock
 INSTALL = (str(PYTHON), "-m", "pip", "--disable-pip-version-check", "install", "--quiet")
 # What the wheels of torch in requirements.lock are built for
 NEWEST_PYTHON = (3, 14)
 OLDEST_MACOS = (14, 0)
 OLDEST_GLIBC = (2, 28)
+_OLDEST_DRIVER = (580, 0)
+_OLDEST_GPU = (8, 0) if platform.machine() == "aarch64" else (7, 5)  # compute capability
 # The lines by which a script that pip has installed names its Python. The long form is for paths with spaces.
 LAUNCHER = re.compile(rb"#!/bin/sh\n'''exec' .*python.*\n' '''\n|#!.*/bin/python.*\n")
 
@@ -56,12 +60,18 @@ def pip(*arguments):
         fail(f"'pip install {' '.join(arguments)}' failed, see above")
 
 
-def _unpack_in_parallel():
+def _list_pins(tests):
+    """Return the packages of requirements.lock, with or without those that only tests need."""
+    lock = (ROOT / "requirements.lock").read_text()
+    return re.findall(r"(?m)^[\w.-]+==.*", lock if tests else lock.partition(_TESTS_ONLY)[0])
+
+
+def _unpack_in_parallel(tests=True):
     """Install NVIDIA's libraries, which are half of all bytes, at the same time as the other packages.
 
     Errors are ignored: the installation of requirements.lock that follows adds what is missing, or reports them.
     """
-    pins = re.findall(r"(?m)^[\w.-]+==.*", (ROOT / "requirements.lock").read_text())
+    pins = _list_pins(tests)
     nvidia = [pin for pin in pins if pin.startswith("nvidia-")]
     halves = filter(None, (nvidia, [pin for pin in pins if pin not in nvidia]))
     silent = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
@@ -107,6 +117,28 @@ def _unsupported_system():
     return f"the torch of requirements.lock has no wheel for {this}: {advice}" if this else None
 
 
+def _unsupported_gpu():
+    """Return a message if this machine has NVIDIA GPUs, and the torch of requirements.lock can use none; else None."""
+    for fields in ("name,driver_version,compute_cap", "name,driver_version"):  # old drivers know only the second
+        try:
+            query = ["nvidia-smi", f"--query-gpu={fields}", "--format=csv,noheader"]
+            lines = subprocess.run(query, capture_output=True, text=True, timeout=30, check=True).stdout.splitlines()
+        except (OSError, subprocess.SubprocessError):
+            continue
+        problems = [_explain_gpu(*line.split(", ")[:3]) for line in lines if ", " in line]
+        if problems and all(problems):
+            return f"{problems[0]}: use a torch that is built for it, see docs/install.md"
+        break
+    return None
+
+
+def _explain_gpu(name, driver, capability=""):
+    needs = "the torch of requirements.lock needs"
+    if _is_older(capability, _OLDEST_GPU):
+        return f"{needs} compute capability {_OLDEST_GPU[0]}.{_OLDEST_GPU[1]}, and the {name} has {capability}"
+    return _is_older(driver, _OLDEST_DRIVER) and f"{needs} driver {_OLDEST_DRIVER[0]}, and the {name} has {driver}"
+
+
 def require_machine():
     """Exit with a message where the environment cannot be made. The check is here because this file runs first."""
     if sys.version_info < (3, 11):  # noqa: UP036 - see above
@@ -145,22 +177,39 @@ def _follow_move():
     _rewrite(link, os.fsencode(f"{ROOT / 'src'}\n"))  # last, so that an interrupted call is repeated
 
 
-def make_environment():
-    """Create .venv unless it exists and is up to date."""
-    if STAMP.is_file() and STAMP.read_text() == wanted() and PYTHON.exists():
-        _follow_move()
-        return
-    if not os.access(ROOT, os.W_OK):
-        fail(f"{ROOT} cannot be written, where .venv would be made: copy it, or install it as docs/install.md says")
-    print("making .venv from requirements.lock (a few minutes, about 6 GB on Linux)", flush=True)
+def _create_venv():
+    """Create an empty .venv with pip. Where Python lacks ensurepip, as on Colab, its own pip installs one."""
     shutil.rmtree(VENV, ignore_errors=True)
     # use the Python outside of any environment, as this one may be in the .venv that was just removed
     python = getattr(sys, "_base_executable", None) or sys.executable
-    if subprocess.run([python, "-m", "venv", str(VENV)]).returncode:
-        fail("could not make a virtual environment; on Debian and Ubuntu: apt-get install python3-venv")
-    _unpack_in_parallel()
-    pip("--no-compile", "-r", "requirements.lock")  # saves two minutes; Python compiles modules when it imports them
+    if not subprocess.run([python, "-m", "venv", str(VENV)], capture_output=True).returncode:
+        return
+    for words in (["venv", "--clear", "--without-pip", VENV], ["pip", "--python", PYTHON, "install", "--quiet", "pip"]):
+        if subprocess.run([python, "-m", *map(str, words)]).returncode:
+            fail("could not make a virtual environment; on Debian and Ubuntu: apt-get install python3-venv")
+
+
+def make_environment(tests=True, needs_gpu=False):
+    """Create .venv unless it exists and is up to date; with `tests`, including test tools and frameworks."""
+    if STAMP.is_file() and STAMP.read_text() == wanted() and PYTHON.exists():
+        _follow_move()
+        if tests and _UNTESTED.exists():
+            print("adding test tools and frameworks to .venv", flush=True)
+            pip("--no-compile", "--no-deps", *_list_pins(True)[len(_list_pins(False)) :])  # leaves another torch alone
+            _UNTESTED.unlink()
+        return
+    if not os.access(ROOT, os.W_OK):
+        fail(f"{ROOT} cannot be written, where .venv would be made: copy it, or install it as docs/install.md says")
+    if line := _unsupported_gpu():
+        (fail if needs_gpu else print)(line)
+    print("making .venv from requirements.lock (a few minutes, about 6 GB on Linux)", flush=True)
+    _create_venv()
+    _unpack_in_parallel(tests)
+    (pins := VENV / "requirements.txt").write_text("\n".join(_list_pins(tests)))
+    pip("--no-compile", "-r", str(pins))  # saves two minutes; Python compiles modules when it imports them
     pip("--no-deps", "--no-build-isolation", "-e", ".")
+    if not tests:
+        _UNTESTED.touch()
     STAMP.write_text(wanted())
 
 
@@ -169,7 +218,11 @@ def command(arguments):
     if arguments[:1] == ["test"]:
         # One process per core. Tests of the same file share trained runs, so they stay in one process. Files are run in
         # the order defined in tests/conftest.py.
-        return ["pytest", "-n", "logical", "--dist", "loadfile", "--no-loadscope-reorder", *arguments[1:]]
+        selects = any(
+            word.startswith(("-m", "-k")) or (ROOT / word.partition("::")[0]).exists() for word in arguments[1:]
+        )
+        tier = [] if selects else ["-m", "core and not long"]
+        return ["pytest", "-n", "logical", "--dist", "loadfile", "--no-loadscope-reorder", *tier, *arguments[1:]]
     from unlocked import cli
     from unlocked.workflow import targets
 
@@ -188,7 +241,8 @@ def main():
     require_machine()
     sys.path.insert(0, str(ROOT / "src"))  # for modules that need no installed packages
     module, *arguments = command(sys.argv[1:])
-    make_environment()
+    is_here = not any(word.startswith(("--profile", "--executor")) for word in arguments)  # not a cluster's GPUs
+    make_environment(module == "pytest", is_here and any(word.startswith("device=cuda") for word in arguments))
     os.chdir(ROOT)
     from unlocked._utils import paths
 
@@ -200,6 +254,7 @@ def main():
     # this clone's code, even if .venv belongs to another one or cannot be adapted
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(ROOT / "src"), os.environ.get("PYTHONPATH")]))
     os.environ["PYTHONUTF8"] = "1"  # independent of the locale
+    os.environ["MPLBACKEND"] = "agg"  # a notebook passes on its own, which .venv lacks
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # else each process would compile every module again
     os.execv(PYTHON, [str(PYTHON), "-m", module, *arguments])
 

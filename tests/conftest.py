@@ -78,8 +78,24 @@ def with_a_small_heap() -> None:
     gc.freeze()
 
 
+# The first tier: the mathematics and its golden values, planning, stored data, and one journey each through Snakemake
+# and two processes.
+CORE = (
+    *(f"gossip/test_{name}.py" for name in ("momentum", "reference", "topology", "schedule", "clock", "simulator")),
+    *(f"gossip/test_{name}.py" for name in ("allreduce", "availability", "quadratic", "stacked", "workers", "guide")),
+    *(f"forward_gradient/test_{name}.py" for name in ("golden", "estimator", "estimate_reference", "per_sample")),
+    *(f"forward_gradient/test_{name}.py" for name in ("intermediate", "span", "predsim", "measures", "repeated")),
+    *("planning/", "store/", "training/test_loop.py", "test_optim.py", "test_promises.py", "test_old_names.py"),
+    "workflow/test_borrowed_machine.py",
+)
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run files with long tests first, so that no worker process is still busy with them when all others are done."""
+    """Mark the core. Run files with long tests first, so that no process is still busy with them at the end."""
+    for item in items:
+        if item.nodeid.removeprefix("tests/").startswith(CORE):
+            item.add_marker("core")
     marks = {"slow", "faults", "long"}
     long = {item.path for item in items if marks & {mark.name for mark in item.iter_markers()}}
     items.sort(key=lambda item: (item.path.name != "test_items.py", item.path not in long))

@@ -106,3 +106,9 @@ def test_an_unknown_name_is_an_ordinary_error():
         integrity.nothing  # noqa: B018
     with pytest.raises(ModuleNotFoundError):
         importlib.import_module("unlocked.artifact.nothing")
+
+
+def test_the_filter_of_the_log_takes_a_name():
+    from unlocked.artifact.progress import Brief
+
+    assert Brief(name="mine").name == Brief("mine").name == "mine"

@@ -118,4 +118,50 @@ def test_two_processes_unpack_every_package_once(reproduce, monkeypatch, tmp_pat
     monkeypatch.setattr(reproduce, "INSTALL", (sys.executable, "-c", pip, str(tmp_path)))
     reproduce._unpack_in_parallel()
     first, second = (path.read_text().splitlines() for path in tmp_path.iterdir())
-    assert sorted(first + second) == sorted((ROOT / "requirements.lock").read_text().splitlines())
+    assert sorted(first + second) == sorted(re.findall(r"(?m)^\w.*", (ROOT / "requirements.lock").read_text()))
+
+
+def test_test_tools_are_installed_only_for_tests(reproduce, monkeypatch, tmp_path):
+    calls = []
+    for name, value in {
+        "VENV": tmp_path,
+        "STAMP": tmp_path / "stamp",
+        "_UNTESTED": tmp_path / "lacks",
+        "PYTHON": tmp_path,
+    }.items():
+        monkeypatch.setattr(reproduce, name, value)
+    for name in ("_create_venv", "_unpack_in_parallel", "pip"):
+        monkeypatch.setattr(reproduce, name, lambda *words: calls.append(" ".join(map(str, words))))
+    for tests in (False, False, True, True):
+        reproduce.make_environment(tests)
+    first = (tmp_path / "requirements.txt").read_text()
+    (added,) = calls[4:]
+    assert [name in first for name in ("torch==", "safetensors==", "pytest==", "lightning==")] == [
+        True,
+        True,
+        False,
+        False,
+    ]
+    assert [name in added for name in ("torch==", "pytest==", "lightning==")] == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("cards", "told"),
+    [
+        ("Tesla T4, 550.54.15, 7.5", "needs driver 580, and the Tesla T4 has 550.54.15"),
+        ("Tesla P100, 580.82.07, 6.0", "the Tesla P100 has 6.0"),
+        ("Tesla P100, 580.82.07, 6.0\nNVIDIA A100, 580.82.07, 8.0", "installs"),
+        ("No devices were found", "installs"),
+    ],
+)
+def test_a_gpu_that_the_lock_cannot_serve_is_named_before_the_installation(
+    reproduce, monkeypatch, tmp_path, cards, told
+):
+    (tmp_path / "nvidia-smi").write_text(f"#!/bin/sh\necho '{cards}'\n")
+    (tmp_path / "nvidia-smi").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(reproduce, "STAMP", tmp_path / "none")
+    monkeypatch.setattr(reproduce, "_OLDEST_GPU", (7, 5))
+    monkeypatch.setattr(reproduce, "_create_venv", lambda: sys.exit("installs"))
+    with pytest.raises(SystemExit, match=told):
+        reproduce.make_environment(needs_gpu=True)

@@ -191,9 +191,9 @@ def test_the_page_on_own_methods_can_be_followed(short: bool, site: Path, tmp_pa
     assert "no fingerprint" not in done.stderr
     assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == 10
     for name in ("report.html", "wandb_report_forward_gradient.json"):
-        assert "‡ sparse local guess" in (tmp_path / "results" / "quick" / name).read_text()
+        assert "‡ direct feedback alignment" in (tmp_path / "results" / "quick" / name).read_text()
     report = (tmp_path / "results/quick/wandb_report_acid.json").read_text()
-    assert re.search(r"but method=heavy_ball\. Paired difference .*?\] \(2 seeds\)", report)
-    assert "‡ heavy ball, β = 0.2" in (tmp_path / "paper_figures/quick/acid/figure_5.csv").read_text()
+    assert re.search(r"but method=quasi_global \S+ options.beta=0.8\. Paired difference .*?\] \(2 seeds\)", report)
+    assert "‡ quasi-global momentum" in (tmp_path / "paper_figures/quick/acid/figure_5.csv").read_text()
     written = {path.name for path in tmp_path.iterdir() if path.suffix != ".py"}
     assert written <= {"results", "paper_figures", ".snakemake", "__pycache__"}

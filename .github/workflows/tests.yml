@@ -35,8 +35,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: { python-version: "${{ matrix.python }}" }
-      - name: all tests except those that need Slurm
-        run: python3 reproduce.py test -m "not slurm"
+      - name: all tests except the long ones
+        run: .ci/run
+      - name: long tests except those that need Slurm
+        if: matrix.python == '3.11'
+        run: python3 reproduce.py test -m "long and not slurm"
 
   macos:
     runs-on: macos-15
@@ -44,7 +47,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: { python-version: "3.13" }
-      - run: python3 reproduce.py test
+      - run: .ci/run
 
   conda:
     runs-on: ubuntu-24.04
@@ -63,7 +66,7 @@ jobs:
       - uses: actions/setup-python@v5
         with: { python-version: "3.11" }
       - name: tests with the oldest package versions that pyproject.toml allows
-        run: tests/oldest.sh .venv-oldest -m "not slow and not faults and not slurm" -n logical --dist loadfile
+        run: tests/oldest.sh .venv-oldest -m "not slow and not faults and not long" -n logical --dist loadfile
 
   quick:
     runs-on: ubuntu-24.04

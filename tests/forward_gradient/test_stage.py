@@ -20,7 +20,9 @@ train_alone = functools.cache(staged.train_alone)
 def launch(tmp_path):
     """Return a function that runs one of `staged` on several ranks, and returns what all but the `lost` one return."""
     context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(["torch", "torch._dynamo", "unlocked.forward_gradient._stage", "pytest"])
+    context.set_forkserver_preload(
+        ["__main__", "unlocked.gossip.distributed.async_gossip", "scipy.linalg", "torch._dynamo"]
+    )
     processes = []
 
     def run(size, *call, lost=None):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shutil
+from collections import Counter
 from pathlib import Path
 
 import pandas as pd
@@ -19,6 +20,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import gallery, html, runs_table
 from unlocked.report.sources import Sources, read_runs, show
 from unlocked.store.integrity import folder_of
+from unlocked.tracking import sync
 
 FIGURES = ROOT / "paper_figures"
 ONLY_SHIPPED = Path("paper_figures")  # in the folder of the tests, without the scales that a user has built
@@ -74,6 +76,8 @@ def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     with_history = {name for name, one in own.mirrored.items() if len(one.history)}
     listed = read_runs(own.table_of_runs)["history"]
     assert with_history == {*listed.index}
+    marks = Counter(sync.mark(one, own) for one in own.mirrored.values())
+    assert marks == Counter({"": len(own.finished), "history:retrained": len(own.retrained)})
     digests = {one.run_id: runs_table.digest(one.history) for one in own.finished}
     assert digests == listed.drop([*own.retrained]).to_dict()
 

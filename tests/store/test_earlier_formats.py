@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
-from unlocked.report import sources
+from unlocked.report import runs_table, sources
 from unlocked.settings import flatten, nest
 from unlocked.store import integrity, record
 from unlocked.store.migrations import read_stored_summary
@@ -161,3 +162,19 @@ def test_own_scales_train_the_same(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
     [run] = (plan.runs[name] for name in plan.item("acid_doubled_rate").runs)
     assert (run.workers, run.optim.clip, run.runtime.execution) == (64, None, "loop")
     assert {run.model.init for run in plan.runs.values() if run.paper == "forward_gradient"} >= {"default"}
+
+
+def test_a_pack_and_a_checkpoint_of_format_3_travel(tmp_path):
+    """The checkpoint names no settings, so the plan has to know its run."""
+    here = shutil.copytree(STORED / "db8059d" / "results", tmp_path / "here")
+    (finished,) = map(public.load, public.load_all(here)["folder"])
+    run = replace(finished.run, seed=1)
+    plan = Plan("quick", only=[])
+    plan.possible_runs[run.id] = run
+    before, after = (sources.Sources(plan, results, tmp_path) for results in (here, tmp_path / "there"))
+    assert before.catalogue.unfinished == {run.id: "epoch 1 of 2"}
+    assert runs_table.restore(after, STORED / "db8059d" / "runs.zip").startswith("1 run of")
+    runs_table.restore(after, runs_table.write(before, tmp_path / "mine.zip"))
+    assert runner.train([finished.run, run], after.results) == [run.id]
+    legs = public.load(integrity.folder_of(after.results, run)).summary["provenance"]["legs"]
+    assert [(leg["steps"], leg["threads"]) for leg in legs] == [([0, 4], None), ([4, 8], 1)]

@@ -362,3 +362,13 @@ def test_a_run_has_a_peak_of_its_own() -> None:
     before = recorder.peak_memory_mb("cpu")
     recorder.forget_peak_memory("cpu")
     assert recorder.peak_memory_mb("cpu") < before - 200
+
+
+def test_the_key_of_a_server_with_a_port_is_found(tmp_path, monkeypatch):
+    settings = SimpleNamespace(base_url="http://127.0.0.1:8765")
+    monkeypatch.setattr("wandb.setup", lambda: SimpleNamespace(settings=settings))
+    monkeypatch.delenv("WANDB_API_KEY", raising=False)
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    assert not logger._has_key()
+    (tmp_path / "netrc").write_text(f"machine 127.0.0.1:8765\n  login user\n  password {'0' * 40}\n")
+    assert logger._has_key()

@@ -30,7 +30,7 @@ import os, sys
 import sympy  # torch imports it at the first gradient, which would take most of the time of each fork
 from unlocked import cli
 from unlocked.training import runner
-runner.vision_data.load("digits")
+runner.vision_data.load("digits"), runner.provenance.describe_process(), runner.fingerprint.answers()
 for path in sys.stdin:
     if not os.fork():
         os.dup2(os.open(path.strip() + ".log", os.O_WRONLY | os.O_CREAT), 1), os.dup2(1, 2)

@@ -3,6 +3,8 @@
 import os
 import re
 
+import pytest
+
 from flow import environment, finish, snakemake
 from unlocked import record
 
@@ -17,9 +19,10 @@ os.link = os.symlink = os.fsync = fcntl.flock = refuse
 """
 
 
+@pytest.mark.slow
 def test_a_run_pauses_on_one_machine_and_ends_on_the_next(tmp_path):
     (tmp_path / "sitecustomize.py").write_text(DRIVE)
-    variables = environment()
+    variables = environment(MPLBACKEND="module://of_a_notebook")
     variables["PYTHONPATH"] += f"{os.pathsep}{tmp_path}"
     settings = ("cells=acid_table_4 method=allreduce workers=4", f"results={tmp_path / 'drive'}")
 

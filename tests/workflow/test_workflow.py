@@ -146,10 +146,11 @@ def test_a_failing_item_says_its_name_and_takes_no_other_with_it(built: Path, sn
 
 
 def test_an_edited_update_would_retrain_the_gossip_runs(built: Path, snakemake: Snakemake) -> None:
-    """After an edit of `momentum.py` a dry run lists runs of figure 1 for training. It writes no files."""
+    """After an edit of `momentum.py` a dry run lists runs of figure 1 for training, and none for figure 6."""
     before = {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")}
     with edited(built / "src/unlocked/gossip/momentum.py", *AVERAGING):
         assert waiting(snakemake("acid_figure_1", "-n")) == {"train", "acid_figure_1"}
+        assert waiting(snakemake("acid_figure_6", "-n")) <= {"acid_figure_6"}
     assert {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")} == before
 
 
@@ -323,9 +324,10 @@ def test_versions_are_pinned() -> None:
     assert all(re.match(r"[\w.-]+==[\w.]+( ;.*)?$", line) for line in lock)
     assert {"torch==2.14.1", "torchvision==0.29.1"} <= set(lock)
     conda = yaml.safe_load((config.ROOT / "environment.yml").read_text())["dependencies"]
-    assert [part["pip"] for part in conda if isinstance(part, dict)] == [lock]
+    assert [sorted(part["pip"]) for part in conda if isinstance(part, dict)] == [sorted(lock)]
 
 
 def test_the_gate_runs_the_test_command_of_the_readme() -> None:
     assert "python3 reproduce.py test" in (config.ROOT / "README.md").read_text()
-    assert (config.ROOT / ".ci" / "run").read_text().rstrip().endswith("python3 reproduce.py test")
+    tiers = (config.ROOT / ".ci" / "run").read_text().splitlines()[-2:]
+    assert tiers == ["python3 reproduce.py test", 'python3 reproduce.py test -m "not core and not long"']

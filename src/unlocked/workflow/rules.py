@@ -212,9 +212,11 @@ def _list_files() -> list[str]:
 @functools.cache
 def _parse_targets(program: str, *words: str) -> list[str]:
     """Return the targets of Snakemake's command line, e.g. not the `all` of `--cores all`; none for other programs."""
+    if "snakemake" not in program:
+        return []
     from snakemake.cli import get_argument_parser
 
-    return list(get_argument_parser().parse_known_args(words)[0].targets or ()) if "snakemake" in program else []
+    return list(get_argument_parser().parse_known_args(words)[0].targets or ())
 
 
 def _list_group(plan: Plan, group: str | None) -> list[str]:

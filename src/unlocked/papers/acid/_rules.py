@@ -38,7 +38,7 @@ class _RuleEngine(Engine):
         self.stack = self.x.new_empty(min(self.most, run.workers) * self.batched, self.x.shape[1])
         self._name = run.method
         graph = topology.build(run.graph, run.workers, run.seed)
-        rule = functools.partial(rules.RULES[run.method], **parse_options(run.method, run["options"]))
+        rule: Any = functools.partial(rules.RULES[run.method], **parse_options(run.method, run["options"]))
         self._workers = [rule(x.clone(), graph.copy(), run.rate, rank) for rank, x in enumerate(self.x)]
         self.state()  # refuses now what a checkpoint would refuse later
 
