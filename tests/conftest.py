@@ -87,6 +87,7 @@ CORE = (
     *(f"forward_gradient/test_{name}.py" for name in ("intermediate", "span", "predsim", "measures", "repeated")),
     *("planning/", "store/", "training/test_loop.py", "test_optim.py", "test_promises.py", "test_old_names.py"),
     "workflow/test_borrowed_machine.py",
+    "forward_gradient/test_stage.py::test_resumed_stages",
 )
 
 

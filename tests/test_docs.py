@@ -89,7 +89,7 @@ def check_workflow(words: list[str], plan: Plan) -> None:
         word, *words = words
         if word == "--config":
             pairs = (pair.split("=", 1) for pair in words)
-            values = {key: int(value) if value.isdigit() else value for key, value in pairs}  # as Snakemake reads them
+            values = {key: json.loads(text) if re.fullmatch(r"\d+(\.\d+)?", text) else text for key, text in pairs}
             check_settings(**{key: value for key, value in values.items() if key != "key"})
             return
         if word in options:

@@ -116,7 +116,7 @@ def test_without_the_extra_a_command_says_what_to_install(python: Callable) -> N
     """Every command except `bench`, `--help` and `--version` exits with 2 and one line that says what to install."""
     hidden = "import sys; sys.modules |= dict.fromkeys(['yaml', 'pandas', 'snakemake', 'sklearn', 'psutil'])"
     call = "from unlocked import cli; [print(cli.main(line.split()), file=sys.stderr) for line in {0!r}]"
-    words = {"data": "data digits", "train": "train my.yaml", "item": "item acid_figure_1"}
+    words = {"data": "data digits", "train": "train my.yaml", "item": "item acid_figure_1", "evaluate": "evaluate run"}
     lines = [words.get(action.__name__, action.__name__) for action in cli.COMMANDS if action is not cli.bench]
     done = python("-c", f"{hidden}; {call.format(lines)}")
     said = done.stderr.splitlines()

@@ -114,7 +114,7 @@ def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
     summary = read_stored_summary(folder)
     (folder / "summary.json").write_text(record.json.dumps(summary | {"format": migrations.RECORD_FORMAT + 1}))
     for use in (lambda: record.load(folder), lambda: integrity.matches_run(folder, run)):
-        with pytest.raises(DataError, match=r"has format 4, and this version reads 1 to 3: update unlocked$"):
+        with pytest.raises(DataError, match=r"has format 5, and this version reads 1 to 4: update unlocked$"):
             use()
 
 

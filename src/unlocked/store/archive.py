@@ -90,11 +90,10 @@ def _unpack(path: Path, *_checksums: int) -> tuple[dict[str, str], pd.DataFrame,
     Cached, because every table and figure of a scale reads the same file.
     """
     with zipfile.ZipFile(path) as archive:
-        settings, histories = map(archive.read, (SETTINGS, HISTORIES))
-    head, *lines = settings.decode().splitlines()
-    if (version := json.loads(head)["format"]) > FORMAT:
-        raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
-    table = pd.read_parquet(io.BytesIO(histories))
+        head, *lines = archive.read(SETTINGS).decode().splitlines()
+        if (version := json.loads(head)["format"]) > FORMAT:
+            raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
+        table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
     by_id = {json.loads(line)["summary"]["run_id"]: line for line in lines}
     return by_id, table.drop(columns="run").astype(HISTORY), table.groupby("run", observed=True).indices
 
@@ -106,9 +105,7 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
     """
     try:
         with zipfile.ZipFile(path) as archive:
-            lines, histories, rows = _unpack(
-                path.absolute(), *(archive.getinfo(name).CRC for name in (SETTINGS, HISTORIES))
-            )
+            lines, histories, rows = _unpack(path.absolute(), *(entry.CRC for entry in archive.infolist()))
     except Exception as error:  # a damaged file can raise anything
         raise DataError(f"{path}: cannot be read ({named(error)})") from None
     for name, line in lines.items():
