@@ -99,7 +99,7 @@ A2:
       statistic: ratio
       arguments:
         measure: consensus_distance
-        of: { method: acid, dynamics: released }
+        of: { method: acid, model.name: mlp, dynamics: released }
         to: &mlp_baseline { method: baseline, model.name: mlp }
       between: [0.8, 1.25]
     exact:

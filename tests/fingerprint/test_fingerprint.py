@@ -122,8 +122,8 @@ EDITS = {
     "the mean of a data set": ("vision/data/cifar10.py", "0.4914", "0.5", set(RUNS)),
     "half of the loop": (
         "training/loop.py",
-        "range(first, training.spans)",
-        "range(first, training.spans // 2)",
+        "== self.training.spans",
+        "== self.training.spans // 2",
         set(RUNS),
     ),
     "half of the gradients": (

@@ -120,8 +120,9 @@ def test_panels_show_the_runs_with_the_items_tag(sources: Sources, specs: dict[s
     assert len(grids) == len(followed) > 2
     for item, grid in zip(followed, grids, strict=True):
         (runs,) = grid["metadata"]["runSets"]
-        *filters, status = runs["filters"]["filters"]
-        assert (status["key"]["name"], status["op"], status["value"]) == ("status", "!=", "diverged")
+        *filters, first, second = runs["filters"]["filters"]
+        for status, value in ((first, "unfinished"), (second, "diverged")):
+            assert (status["key"]["name"], status["op"], status["value"]) == ("status", "!=", value)
         assert [f["key"] for f in filters] == [{"section": "run", "name": "tags"}] * 2
         assert [(f["op"], f["value"]) for f in filters] == [("IN", [f"item:{item.name}"]), ("IN", ["scale:quick"])]
         assert filters[1]["connector"] == "AND"

@@ -171,7 +171,8 @@ class Sources:
         A newer one among the results comes first: calls that train single cells leave the shipped files alone.
         """
         own = self.results / _shipped.OWN
-        usual = _shipped.find_file(paths.writable_path(FIGURES) if self.figures == own else self.figures, path)
+        is_beside_shipped = self.figures == own and _shipped.is_shipped(FIGURES, self.plan.scale)
+        usual = _shipped.find_file(paths.writable_path(FIGURES) if is_beside_shipped else self.figures, path)
         is_newer = (own / path).is_file() and (
             not usual.exists() or (own / path).stat().st_mtime >= usual.stat().st_mtime
         )

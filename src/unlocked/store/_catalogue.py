@@ -23,7 +23,7 @@ STARTING = 0.5  # estimated core seconds that a training's job takes besides the
 
 def was_shipped(item: Item, scale: str, figures: Path = paths.FIGURES) -> bool:
     """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
-    return _shipped.find_file(paths.writable_path(figures), item.stem(Path(), scale).with_suffix(".json")).is_file()
+    return _shipped.find_file(paths.writable_path(figures), item.stem(Path(), scale).with_suffix(".csv")).is_file()
 
 
 def can_draw(item: Item, runs: Collection[str]) -> bool:

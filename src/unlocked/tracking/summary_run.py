@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from unlocked.analysis import claims
 from unlocked.errors import DataError
-from unlocked.planning._shipped import PARTIAL
+from unlocked.planning import _shipped
 from unlocked.report.sources import METRICS, Sources, show
 from unlocked.tracking import sync
 from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag
@@ -50,7 +50,11 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     for data in data_sets(sources):
         take(data)
     results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.about)
-    folders = (sources.found(scale), sources.found(f"{PARTIAL.name}/{scale}"))
+    folders = (
+        sources.found(scale),
+        sources.found(f"{_shipped.PARTIAL.name}/{scale}"),
+        sources.results / _shipped.OWN / scale,
+    )
     for path in sorted({path.relative_to(own) for own in folders for path in own.rglob("*") if path.suffix in KEPT}):
         results.add_file(str(sources.found(scale / path)), name=str(path))
     run.log_artifact(results)
