@@ -541,6 +541,16 @@ def test_files_and_variables_that_a_plugin_reads_count(monkeypatch):
     assert [codes.index(code) for code in codes] == [0, 1, 2, 0]
 
 
+def test_preloading_without_the_plugin_does_not_fix_a_runs_fingerprint(forget, monkeypatch):
+    monkeypatch.setattr(runner, "SHARED", {})
+    compare = f"{RING} with method=own"
+    ((_, run),) = list_pairs(plan_of(KINDS[compare][0], compare))
+    forget()
+    runner.preload(run)
+    _plugins.load_plugins("mine.py")
+    assert "gossip rule own" in run.pieces
+
+
 def test_an_edited_method_does_not_show_its_predecessors_value(forget):
     compare = f"{RING} with method=own"
     stem = train_and_draw(plan_of(KINDS[compare][0], compare))

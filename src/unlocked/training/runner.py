@@ -7,6 +7,7 @@ the lock file remains. One process can train several runs.
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import functools
 import os
@@ -60,6 +61,7 @@ def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset | None:
 
 def preload(run: Run) -> None:
     """Load what a run and similar ones need, so that forks of this process inherit it."""
+    run = copy.copy(run)  # plugins are not loaded here, so the plan's run must not keep this fingerprint
     _ = pkgutil.resolve_name(run.trainer), run.code, provenance.describe_process()
     if mode_of(run.runtime) != "disabled":
         share_wandb()
