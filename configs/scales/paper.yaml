@@ -54,6 +54,7 @@ acid:
     learning_rate_conditions: { seeds: 1, note: "One seed." }
 forward_gradient:
   about: the paper's data sets and networks
+  training: { runtime: { log_every: 39 } } # as in the paper's figures
   auxiliary: cnn
   auxiliaries: [cnn, mlp, linear]
   widths: [0.25, 0.5, 1.0]

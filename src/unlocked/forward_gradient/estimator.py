@@ -21,7 +21,7 @@ import functools
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import torch
@@ -61,6 +61,7 @@ class Estimate:
         notes: What was computed in an unusual way, such as layers whose per-sample gradients come from torch.func.
         probe_losses: The loss of every probe, or None without probes.
         probe_correct: The number of correct predictions of every probe, or None without probes.
+        cosines: The cosine between target and guess by block, as a mean over its coefficients. Empty unless requested.
     """
 
     gradients: Tensors
@@ -71,6 +72,7 @@ class Estimate:
     notes: tuple[str, ...]
     probe_losses: Tensor | None = None
     probe_correct: Tensor | None = None
+    cosines: dict[int, Tensor] = field(default_factory=dict)
 
 
 def estimate(
@@ -89,6 +91,7 @@ def estimate(
     precision: str = "float32",
     probes: Sequence[nn.Module] | None = None,
     guess_states: Sequence[dict[Any, Any]] | None = None,
+    cosines: bool = False,
     _relay: Relay | None = None,
 ) -> Estimate:
     """Estimate the gradient of every parameter on one batch, without changing anything.
@@ -119,6 +122,8 @@ def estimate(
         probes: Further auxiliary nets, one per block; that of the last block may be left out. They get the gradient of
             their own loss and have no effect on anything else, not even on the random numbers that are drawn.
         guess_states: K dictionaries in which a guess with `takes_block` keeps its state from call to call.
+        cosines: Fill `Estimate.cosines` where only the target's norm is missing for it: for normalised guesses in the
+            mode `projection`, except with `span` or with coefficients per sample in the weights.
 
     Returns:
         An `Estimate` with the gradients, the losses and, on request, measures.
@@ -141,6 +146,7 @@ def estimate(
         probes or (),
         guess_states or (),
         _relay or Relay(),
+        {} if cosines else None,
     )
     notes = estimation.check()
     # not only in the forward passes, since checkpoints repeat those during the backward passes
@@ -179,6 +185,7 @@ class _Estimation:
     probes: Sequence[nn.Module]
     guess_states: Sequence[dict[Any, Any]]
     relay: Relay
+    cosines: dict[int, list[Tensor]] | None
 
     def __post_init__(self) -> None:
         method = self.method
@@ -250,7 +257,9 @@ class _Estimation:
         of_probes = _stack_losses(self.probed) if self.probed else ()
         truth = {name: gradient for name, gradient in self.truth.items() if name in self.gradients}
         self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, truth)
-        return Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *of_probes)
+        result = Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *of_probes)
+        result.cosines = {index: torch.stack(several).mean() for index, several in (self.cosines or {}).items()}
+        return result
 
     def _forward(self, index: int, inputs: Tensor) -> BlockPass:
         is_last = index == self.last
@@ -430,9 +439,12 @@ class _Estimation:
             others = [step.vectors[name]] if is_formed else []
             each.append(self.space.inner(guess, others + [guess] * self.method.is_normalised))
         products = [functools.reduce(operator.add, parts) for parts in zip(*each, strict=True)]
-        if is_formed:
-            return coefficient(*products)
-        return coefficient(self._directional_derivatives(step, guesses), *products)
+        if not is_formed:
+            return coefficient(self._directional_derivatives(step, guesses), *products)
+        if self.cosines is not None and self.method.is_normalised and not self.space.needs_calls:
+            square = sum(self.space.inner(step.vectors[name], [step.vectors[name]])[0] for name in guesses)
+            self.cosines.setdefault(step.index, []).append(measures.compute_cosine(products[0], square, products[1]))
+        return coefficient(*products)
 
     def _directional_derivatives(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return <T, G> by forward mode."""

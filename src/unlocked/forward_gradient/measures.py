@@ -26,20 +26,24 @@ def compare(target: Tensor, guess: Tensor) -> dict[str, Tensor]:
     return from_products((target * guess).sum(1), *squares)
 
 
+def compute_cosine(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
+    """Return the cosine from <T, G>, ‖T‖² and ‖G‖². With a zero vector it is 0."""
+    target_norm, guess_norm = (torch.where(square > 0, square.sqrt(), 1) for square in (target, guess))
+    return product / target_norm / guess_norm
+
+
 def from_products(product: Tensor, target: Tensor, guess: Tensor, difference: Tensor) -> dict[str, Tensor]:
     """Return measures of target T and guess G from <T, G>, ‖T‖², ‖G‖² and ‖T - G‖², each (N,) with one entry per row.
 
-    The cosine with a zero vector is 0. `norm_ratio` and `relative_distance` are divided by the norm of the target, and
-    are NaN if that is zero.
+    `norm_ratio` and `relative_distance` are divided by the norm of the target, and are NaN if that is zero.
     """
     target_norm = target.sqrt()
     guess_norm = guess.sqrt()
     distance = difference.sqrt()
     by_target = torch.where(target_norm > 0, target_norm, torch.nan)
-    target_or_one, guess_or_one = (torch.where(norm > 0, norm, 1) for norm in (target_norm, guess_norm))
     return {
         "scalar_product": product,
-        "cosine": product / target_or_one / guess_or_one,
+        "cosine": compute_cosine(product, target, guess),
         "distance": distance,
         "relative_distance": distance / by_target,
         "norm_ratio": guess_norm / by_target,

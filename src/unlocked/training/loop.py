@@ -61,7 +61,7 @@ class _Loop:
         """Train as far as allowed, and return the run's status."""
         if self.recorder.resumed and self.pause.is_due(self.recorder.gradients, is_evaluated=not self.done):
             return UNFINISHED
-        if not self.recorder.rows:
+        if not (self.recorder.rows or self.steps):
             self._evaluate(0)
         while self._advance():
             if not self.training.healthy():
@@ -83,6 +83,8 @@ class _Loop:
             self.done += 1
             self.steps += 1
             self.recorder.gradients = getattr(self.training, "gradients", self.steps)
+            if hasattr(self.training, "take_recent") and (recent := self.training.take_recent(self.steps)):
+                self.recorder.log_recent(recent)
             if self.steps % STEPS_PER_CHECK == 0:
                 if not self.training.healthy():
                     break

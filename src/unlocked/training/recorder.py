@@ -132,13 +132,17 @@ class Recorder:
 
     def log(self, measured: Measurement) -> None:
         """Record an evaluation. Metrics of single workers or blocks are sequences in the order of their index."""
+        self.log_recent(measured)
+        if warning := _compare_with_guessing(self.rows, self.run, fewest=1 if measured.step >= self.total else 2):
+            print(f"{self.folder.name} does not learn: {warning}", flush=True)
+
+    def log_recent(self, measured: Measurement) -> None:
+        """Record and print a measurement."""
         rows = to_rows(measured, self.seconds)
         self.rows += rows
         self._mirror.send(self.rows, self.resumed > 0)
         text = " ".join(f"{row['metric']}={row['value']:.4g}" for row in rows if row["index"] < 0)
         print(f"{self.folder.name} {measured.step}/{self.total} {text}", flush=True)
-        if warning := _compare_with_guessing(self.rows, self.run, fewest=1 if measured.step >= self.total else 2):
-            print(f"{self.folder.name} does not learn: {warning}", flush=True)
 
     def summarise(self, status: str, counts: Mapping[str, Any]) -> dict[str, Any]:
         """Return the summary of the record. An unfinished run has no final metrics."""

@@ -6,7 +6,7 @@ local learning nothing to project.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import KW_ONLY, dataclass, replace
 from typing import ClassVar
 
 from unlocked.errors import SettingError
@@ -119,6 +119,15 @@ class BlockRuntime(NetworkRuntime):
 
     channels_last: bool = setting(True, "use torch's faster memory layout channels_last, unless the run has a plugin")
     compile: bool = setting(False, "compile the blocks with torch.compile; needs a C++ compiler")
+    _: KW_ONLY
+    log_every: int | None = setting(
+        None,
+        "record losses and cosines of the training batches every so many steps, and do not test the untrained net; "
+        "39 at the scale `paper`",
+        least=1,
+        most=MOST,
+        later=True,
+    )
 
 
 @dataclass(frozen=True)

@@ -23,6 +23,7 @@ from unlocked.forward_gradient import measures
 from unlocked.papers import base
 from unlocked.papers.base import Measurement
 from unlocked.papers.forward_gradient import network
+from unlocked.papers.forward_gradient._recent import Recent
 from unlocked.papers.forward_gradient.settings import Trained
 from unlocked.vision.data.splits import Dataset
 
@@ -76,6 +77,7 @@ class ForwardTraining:
             2, self.blocks + len(self.net.probes or ()), dtype=torch.float64, device=run.runtime.device
         )
         self.samples = 0
+        self.recent = Recent(self.blocks, run.runtime.device) if run.runtime.log_every else None
         self.best = 0.0
         self.notes: tuple[str, ...] = ()
         self.total = run.total_gradients
@@ -105,9 +107,10 @@ class ForwardTraining:
         network.redraw_(self.net, self.run, number)
         if self._is_channels_last:
             images = images.contiguous(memory_format=torch.channels_last)
-        found = network.estimated(
-            self.net, self.run, images, labels, number, update_statistics=True, precision=runtime.precision
-        )
+        options: dict[str, Any] = {"precision": runtime.precision, "cosines": self.recent is not None}
+        found = network.estimated(self.net, self.run, images, labels, number, update_statistics=True, **options)
+        if self.recent:
+            self.recent.add(found)
         for name, first in self._shared.items():
             if name in found.gradients:
                 found.gradients[first] = found.gradients.get(first, 0) + found.gradients[name]
@@ -143,6 +146,8 @@ class ForwardTraining:
     def measure(self, spans: int) -> Measurement:
         """Evaluate the net and every block, and compare target, guess, estimate and true gradient."""
         step = self.cuts[spans - 1].stop if spans else 0
+        if self.recent and not step:  # at the paper's size, the test would delay the first loss by minutes
+            return self._place(self.alignment(step), step)
         with network.testing(self.net, self.run, self.data) as tested:
             metrics = by_block("test", *network.accuracy_and_loss(tested, self.data.test), self.blocks)
         self.best = metrics["best_test_accuracy"] = max(self.best, metrics["test_accuracy"])
@@ -155,6 +160,16 @@ class ForwardTraining:
         """Return accuracy and loss on the training batches since the last evaluation."""
         loss, accuracy = self.sums / self.samples
         metrics = by_block("train", accuracy, loss, self.blocks) if self.samples else {}
+        return self._place(metrics, gradients)
+
+    def take_recent(self, gradients: int) -> Measurement | None:
+        """Return the means over the latest training batches, if they are due."""
+        every = self.run.runtime.log_every
+        if not (self.recent and every) or gradients % every:
+            return None
+        return self._place(self.recent.take_means(), gradients)
+
+    def _place(self, metrics: dict[str, Any], gradients: int) -> Measurement:
         return Measurement(metrics, gradients, gradients * self.run.optim.batch_size / len(self.data.train), gradients)
 
     @staticmethod
@@ -203,6 +218,8 @@ class ForwardTraining:
 
     def state(self) -> dict[str, Any]:
         parts = {"net": self.net.state_dict(), "buffers": dict(self.buffers)}
+        if self.recent:
+            parts["recent"] = {"sums": self.recent.sums, "steps": self.recent.steps}
         return parts | {"sums": self.sums, "samples": self.samples, "best": self.best}
 
     def restore(self, state: dict[str, Any]) -> None:
@@ -212,3 +229,6 @@ class ForwardTraining:
         self.sums.copy_(state["sums"])
         self.samples = state["samples"]
         self.best = state["best"]
+        if self.recent and "recent" in state:
+            self.recent.sums.copy_(state["recent"]["sums"])
+            self.recent.steps = state["recent"]["steps"]
