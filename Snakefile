@@ -2,6 +2,7 @@
 
 Targets: `all` (default), `papers` (only their numbered tables and figures), a paper (`acid`), `claims`, a single table
 or figure (`acid_figure_5`), `report`, `wandb_report`, `snakemake_report`, and `pilot`, which chooses learning rates.
+`check` trains half an epoch at the paper's setting and compares it with the published curves (docs/check.md).
 Only some runs: `--config cells="acid_table_4 workers=64"` (docs/cells.md); pausing: `hours=8` or `until=0.5` (epochs).
 Settings: `--config scale=reduced device=cuda wandb=online set="seeds=[0] acid.workers=[4,16]"`, see docs/settings.md.
 Another workflow can import this one as a `module`, with these settings as its `config`. Its folders are then set by
@@ -51,6 +52,19 @@ rule all:
 rule papers:
     input:
         flow.files_of_items(setup, "papers"),
+
+
+rule check:
+    """Train the start of a published run. The call ends by comparing it with the paper's curves."""
+    input:
+        lambda w: call.list_chosen(),
+    log:
+        str(setup.results / plan.scale.name / "logs" / "check.log"),
+    localrule: True
+    conda:
+        "environment.yml"
+    shell:
+        "true"  # so that the call also comes to its end if nothing is left to train
 
 
 for group in (*flow.PAPERS, flow.CLAIMS):

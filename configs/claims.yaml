@@ -132,7 +132,7 @@ A2:
         to: &clipped_baseline { method: baseline, model.name: conv, optim.clip: 1.0 }
     accuracy_batch_norm:
       <<: *doubled_accuracy
-      says: test accuracy of ResNet-18, A²CiD² − baseline at rate 2
+      says: test accuracy of ResNet-18, A²CiD² − baseline at rate 2, n = ${scale.acid.largest} (published for n = 64 on ImageNet)
       statistic: mean_difference
       arguments: { <<: *doubling, measure: test_accuracy }
       runs: *deep

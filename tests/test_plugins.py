@@ -57,7 +57,7 @@ def forget(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "path", [*sys.path])
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     tables = [getattr(sys.modules[f"unlocked.{module}"], name) for *_, module, name in registry._REGISTRIES]
-    tables += [registry._ORIGINS, _plugins.LOADED, networks.NETWORKS, networks.HEADS]
+    tables += [registry.ORIGINS, _plugins.LOADED, networks.NETWORKS, networks.HEADS]
     tables += [*networks.HEADS.values(), *networks.FIRST_LAYERS.values()]
     kept = [dict(table) for table in tables]
 

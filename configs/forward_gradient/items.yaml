@@ -161,8 +161,9 @@ figure_3:
   title: loss over the training, 8 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
   caption: >
-    Global target; local and NTK guesses come from cnn auxiliary nets. The training loss is the mean since the previous
-    evaluation. Lines show the mean over seeds, bands the range.
+    Global target; local and NTK guesses come from cnn auxiliary nets. Lines show the mean over seeds, bands the range.
+    Published curves are means over the last five epochs, and so are ours where they lie on them; elsewhere our training
+    loss is the mean since the previous evaluation. The paper names no space: its local guess matches the activities.
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_over_epochs
   panels: { over_epochs: [train_loss, test_loss] }
   experiments:
@@ -176,9 +177,10 @@ figure_4:
   title: local guesses in the activities, 8 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
   caption: >
-    Global target, for each kind of auxiliary net. Top: local loss of the block on training batches and on the test set.
-    Bottom: cosine between the local guess and the global target on fixed batches, mean over samples. Lines show the
-    mean over seeds, bands the range.
+    Global target, for each kind of auxiliary net. Odd rows: local loss of the block on training batches and on the
+    test set. Even rows: cosine between the local guess and the global target, mean over samples.
+    Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
+    Lines show the mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
@@ -191,9 +193,10 @@ figure_5:
   title: local guesses in the weights, 8 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
   caption: >
-    Global target, for each kind of auxiliary net. Top: local loss of the block on training batches and on the test set.
-    Bottom: cosine between the local guess and the global target on fixed batches, mean over the block's parameter
-    tensors. Lines show the mean over seeds, bands the range.
+    Global target, for each kind of auxiliary net. Odd rows: local loss of the block on training batches and on the
+    test set. Even rows: cosine between the local guess and the global target, mean over the block's parameter tensors.
+    Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
+    Lines show the mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
@@ -206,8 +209,9 @@ figure_6:
   title: loss over the training, 16 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
   caption: >
-    Global target; local and NTK guesses come from cnn auxiliary nets. The training loss is the mean since the previous
-    evaluation. Lines show the mean over seeds, bands the range.
+    Global target; local and NTK guesses come from cnn auxiliary nets. Lines show the mean over seeds, bands the range.
+    Published curves are means over the last five epochs, and so are ours where they lie on them; elsewhere our training
+    loss is the mean since the previous evaluation. The paper names no space: its local guess matches the activities.
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_over_epochs
   panels: { over_epochs: [train_loss, test_loss] }
   experiments:
@@ -239,9 +243,10 @@ figure_8:
   title: local guesses in the activities, 16 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
   caption: >
-    Global target, for each kind of auxiliary net. Top: local loss of the block on training batches and on the test set.
-    Bottom: cosine between the local guess and the global target on fixed batches, mean over samples. Lines show the
-    mean over seeds, bands the range.
+    Global target, for each kind of auxiliary net. Odd rows: local loss of the block on training batches and on the
+    test set. Even rows: cosine between the local guess and the global target, mean over samples.
+    Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
+    Lines show the mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }
@@ -254,9 +259,10 @@ figure_9:
   title: local guesses in the weights, 16 blocks
   paper_setting: CIFAR-10, ResNet-18, 100 epochs
   caption: >
-    Global target, for each kind of auxiliary net. Top: local loss of the block on training batches and on the test set.
-    Bottom: cosine between the local guess and the global target on fixed batches, mean over the block's parameter
-    tensors. Lines show the mean over seeds, bands the range.
+    Global target, for each kind of auxiliary net. Odd rows: local loss of the block on training batches and on the
+    test set. Even rows: cosine between the local guess and the global target, mean over the block's parameter tensors.
+    Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
+    Lines show the mean over seeds, bands the range.
     Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }

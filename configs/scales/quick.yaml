@@ -10,10 +10,10 @@ acid:
   straggler_workers: 16
   variations: [0.1, 1.0]
   slow_factors: [4.0]
-  horizon: 400
+  horizon: 200
   engine_epochs: 5
   released_width: 0.0625
-  released_epochs: 2
+  released_epochs: 1
   engine_stretch: 12
   learning_rates: [0.005, 0.02, 0.08]
   strengths: [1.0, 0.25]
@@ -28,7 +28,7 @@ acid:
       on_request: false
       note: A perceptron stands for the narrow ResNet-18.
       needs:
-        - grid: &narrow_ring { method: allreduce, workers: 4, optim.lr: 0.025 }
+        - grid: &narrow_ring { method: allreduce, workers: 4, optim.lr: 0.025, optim.epochs: 10 }
         - grid: &narrow_gossip
             <<: *narrow_ring
             method: baseline
@@ -166,7 +166,7 @@ forward_gradient:
   learning_rates: [0.01, 0.05, 0.2]
   widths: [0.0625, 0.125, 0.1875]
   cost_width: 0.5
-  tangents: 8
+  tangents: 4
   large: { data: digits, width: 0.1875, auxiliaries: [linear], guesses: [local] }
   claims:
     B14:
@@ -179,8 +179,12 @@ forward_gradient:
   adjustments: # no figure shows the curves of these runs
     - { when: { target: intermediate }, use: &final { evaluation.points: 1, measure.batches: 0 } }
     - { when: { auxiliary: predsim }, use: *final }
-    - { when: { model.name: resnet18_16, distribution: rademacher }, use: *final }
-    - { when: { model.name: resnet18_16, auxiliary: [mlp, linear], target: local }, use: *final }
+    - { when: { span: true }, use: *final }
+    - { when: { distribution: rademacher }, use: *final }
+    - { when: { probes: cnn }, use: *final }
+    - { when: { model.name: resnet18_16, target: local }, use: *final }
+    - { when: { auxiliary: [cnn, mlp], target: local, guess: random }, use: *final }
+    - { when: { auxiliary: [cnn, mlp], guess: fixed_ntk }, use: *final }
     - { when: { model.name: resnet18_16, auxiliary: [mlp, linear], guess: [ntk, fixed_ntk] }, use: *final }
   training:
     runtime: { keep_weights: false }

@@ -32,7 +32,7 @@ def _load(name: str) -> None:
     if (folder := os.getcwd() if is_module else str(path.parent)) not in sys.path:
         sys.path.append(folder)  # for the plugin's own helpers
     try:
-        with registry._refusing_replacements():
+        with registry.refusing_replacements():
             if is_module:
                 LOADED[str(importlib.import_module(name).__file__)] = name
             elif str(path) not in LOADED:
@@ -63,6 +63,6 @@ def _run_file(path: Path) -> None:
 
 def explain_error(error: BaseException) -> str:
     """Return a line with the plugin's file if an error has passed through a plugin's code, else an empty text."""
-    files = {*LOADED, *registry._ORIGINS.values()}
+    files = {*LOADED, *registry.ORIGINS.values()}
     frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename in files]
     return f"{frames[-1].filename}, line {frames[-1].lineno}: {named(error)}" if frames else ""

@@ -96,10 +96,10 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
 
 
 def read_plan(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Plan:
-    from unlocked.planning.config import _read_runtime
+    from unlocked.planning.config import read_runtime
     from unlocked.planning.plan import get_plan
 
-    return get_plan(arguments.scale, arguments.set, _read_runtime(arguments.runtime), only)
+    return get_plan(arguments.scale, arguments.set, read_runtime(arguments.runtime), only)
 
 
 def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Sources:
@@ -232,10 +232,10 @@ def train(arguments: argparse.Namespace) -> None:
 
 def evaluate(arguments: argparse.Namespace) -> None:
     """Compute the test accuracy of a finished run again, from its weights."""
-    from unlocked.planning.config import _read_runtime
+    from unlocked.planning.config import read_runtime
     from unlocked.training._evaluation import evaluate_run, find_record, format_evaluation
 
-    result = evaluate_run(find_record(arguments.run, arguments.results), _read_runtime(arguments.runtime))
+    result = evaluate_run(find_record(arguments.run, arguments.results), read_runtime(arguments.runtime))
     print(json.dumps(result, indent=1) if arguments.json else format_evaluation(result))
 
 
@@ -254,6 +254,13 @@ def cells(arguments: argparse.Namespace) -> None:
     selection = " ".join(arguments.selection)
     rows = _cells.list_cells(sources, selection)
     print(json.dumps(rows, indent=1) if arguments.json else _cells.format_cells(sources, rows, selection))
+
+
+def curves(arguments: argparse.Namespace) -> int:
+    """Compare runs with the published curves of forward gradients; --out draws both. Exits with 1 if one differs."""
+    from unlocked.report._check_report import print_check
+
+    return 0 if print_check(read_sources(arguments), " ".join(arguments.selection), arguments.out) else 1
 
 
 def item(arguments: argparse.Namespace) -> int:
@@ -324,7 +331,7 @@ def claims(arguments: argparse.Namespace) -> None:
     if kept:
         judged = claims.read(sources.verdicts)
     else:
-        frames, others = sources._gather([*sources.plan.runs])
+        frames, others = sources.gather([*sources.plan.runs])
         if note := note_copies(frames.runs, others):
             say(note.strip())
         judged = claims.table(sources.plan.claims, frames)
@@ -363,7 +370,7 @@ def report(arguments: argparse.Namespace) -> None:
         for address in reports.upload(sources) if arguments.upload else ():
             print(address)
         if arguments.upload:
-            sync._require_arrival(sources)
+            sync.require_arrival(sources)
 
 
 def browse(arguments: argparse.Namespace) -> None:
@@ -437,6 +444,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
     "train and compare": {
         train: f"configs {RECORDED} --change --runs --batch --items --list --index --again --alone --deadline",
         runs: f"{RECORDED} --out --small --against --restore",
+        curves: f"selection {RECORDED} --out",
         evaluate: "run --results --runtime --json",
         data: "names --root --out",
     },
@@ -462,6 +470,7 @@ _EXCLUDED: dict[Action, dict[str, str]] = {  # by command and option: the option
     runs: {"--restore": "--against --out --small", "--against": "--out --small"},
     report: {"--wandb": "--out"},
 }
+_SCALES: dict[Action, str] = {docs: "reduced", curves: "paper"}  # commands with a default of their own
 _UNUSED: dict[Action, str] = {train: "--figures", doctor: "--figures"}  # scripts pass all folders to every command
 
 
@@ -497,7 +506,7 @@ def parser() -> argparse.ArgumentParser:
         own = commands.add_parser(action.__name__, description=action.__doc__, **more)
         for option in options.split():
             own.add_argument(option, **OPTIONS[option])
-        own.set_defaults(action=action, **{"scale": "reduced"} if action is docs else {})  # the scale that they quote
+        own.set_defaults(action=action, **{"scale": _SCALES[action]} if action in _SCALES else {})
     return top
 
 

@@ -29,7 +29,7 @@ _REGISTRIES = (
     ("clock.law", "law", "gossip.clock", "LAWS"),
     ("data.name", "data set", "vision.data.registry", "DATASETS"),
 )
-_ORIGINS: dict[tuple[str, str], str] = {}  # by kind and name: the file that has registered it; "" if it is built in
+ORIGINS: dict[tuple[str, str], str] = {}  # by kind and name: the file that has registered it; "" if it is built in
 _LOOKS: dict[tuple[str, str], tuple[str, str]] = {}  # label and colour of users' entries
 _STRICT: list[bool] = []  # not empty while a plugin is imported
 
@@ -42,14 +42,14 @@ def check(kind: str, name: str, taken: Container[str], *problems: tuple[object, 
     naming = (
         (not re.fullmatch(r"[a-z][a-z0-9_]*", str(name)), "must be lower-case letters, digits and _"),
         (
-            name in taken or (_STRICT and (kind, name) in _ORIGINS),
+            name in taken or (_STRICT and (kind, name) in ORIGINS),
             f"is the name of another {kind} that is registered already",
         ),
     )
     for wrong, reason in (*naming, *problems):
         if wrong:
             raise SettingError(kind, name, reason)
-    _ORIGINS[kind, name] = _find_caller()
+    ORIGINS[kind, name] = _find_caller()
 
 
 def name_of(kind: str, function: Callable[..., Any], taken: Container[str], parameters: tuple[str, ...]) -> str:
@@ -79,7 +79,7 @@ def _find_caller() -> str:
 
 
 @contextmanager
-def _refusing_replacements() -> Iterator[None]:
+def refusing_replacements() -> Iterator[None]:
     """Refuse every repeated name, also those that a notebook may register again."""
     _STRICT.append(True)
     try:
@@ -90,34 +90,34 @@ def _refusing_replacements() -> Iterator[None]:
 
 def is_users(kind: str, name: str) -> bool:
     """Return whether a user has registered this name, so that nothing may be assumed about the code behind it."""
-    return bool(_ORIGINS.get((kind, name)))
+    return bool(ORIGINS.get((kind, name)))
 
 
-def _require(kind: str, name: str, condition: object, right: str) -> None:
+def require(kind: str, name: str, condition: object, right: str) -> None:
     """Raise `SettingError` for a registered thing, with the user's file, unless the condition holds."""
     if not condition:
-        raise SettingError(kind, name, right + (f" ({file})" if (file := _ORIGINS.get((kind, name))) else ""))
+        raise SettingError(kind, name, right + (f" ({file})" if (file := ORIGINS.get((kind, name))) else ""))
 
 
-def _check_shape(kind: str, name: str, result: Any, shape: Sequence[int], what: str = "its result") -> Any:
+def check_shape(kind: str, name: str, result: Any, shape: Sequence[int], what: str = "its result") -> Any:
     """Return what a registered thing has computed, or raise `SettingError` unless it is a tensor of this shape."""
     found = tuple(result.shape) if hasattr(result, "requires_grad") else type(result).__name__
-    _require(kind, name, found == tuple(shape), f"{what} must be a tensor of shape {tuple(shape)}, not {found}")
+    require(kind, name, found == tuple(shape), f"{what} must be a tensor of shape {tuple(shape)}, not {found}")
     return result
 
 
-def _set_look(kind: str, name: str, label: str, colour: str) -> None:
-    _require(kind, name, re.fullmatch(r"(#[0-9A-Fa-f]{6})?", str(colour)), "needs a colour like #0072B2, or none")
+def set_look(kind: str, name: str, label: str, colour: str) -> None:
+    require(kind, name, re.fullmatch(r"(#[0-9A-Fa-f]{6})?", str(colour)), "needs a colour like #0072B2, or none")
     _LOOKS[kind, name] = str(label or name), colour
 
 
-def _find_look(setting: str, value: object) -> tuple[str, str]:
+def find_look(setting: str, value: object) -> tuple[str, str]:
     """Return label and colour for the value of a setting: those of a user's entry, else `setting=value` and none."""
-    looks = (_LOOKS.get((entry.kind, entry.name)) for entry in _list_entries({setting: value}.get))
+    looks = (_LOOKS.get((entry.kind, entry.name)) for entry in list_entries({setting: value}.get))
     return next(looks, None) or (f"{setting}={value}", "")
 
 
-class _Entry(NamedTuple):
+class Entry(NamedTuple):
     """Something that a user has registered."""
 
     kind: str
@@ -129,7 +129,7 @@ class _Entry(NamedTuple):
         return f"{self.kind} {self.name} of {os.path.basename(self.file)}"
 
 
-def _list_entries(get_setting: Callable[[str], Any]) -> Iterator[_Entry]:
+def list_entries(get_setting: Callable[[str], Any]) -> Iterator[Entry]:
     """Yield the users' entries that some settings name. Imports nothing."""
     for setting, kind, module, registry in _REGISTRIES:
         name = str(get_setting(setting))
@@ -137,5 +137,5 @@ def _list_entries(get_setting: Callable[[str], Any]) -> Iterator[_Entry]:
             continue
         function = next((getattr(value, key) for key in ("function", "build", "func") if hasattr(value, key)), value)
         owner = str(getattr(function, "__module__", None))  # tells of entries that were assigned, not registered
-        if file := _ORIGINS.get((kind, name)) or ("" if owner.startswith("unlocked.") else owner):
-            yield _Entry(kind, name, file, value)
+        if file := ORIGINS.get((kind, name)) or ("" if owner.startswith("unlocked.") else owner):
+            yield Entry(kind, name, file, value)

@@ -52,7 +52,7 @@ def sources(plan, runs, results, tmp_path):
 
 def draw(sources, name):
     item = sources.plan.item(name)
-    context = build._gather_context(item, sources)
+    context = build.gather_context(item, sources)
     return build.draw_item(item, context), context
 
 
@@ -84,7 +84,7 @@ def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
     lines = draw(sources, "acid_figure_4")[0].canvas.axes[0].lines
     ends = {line.get_label().partition("unfinished: ")[2]: max(line.get_xdata()) for line in lines}
     assert ends == {"": 4, "seed 1 at epoch 1 of 4)": 1, "seed 0 at epoch 3 of 4)": 3}
-    assert [*sources._gather([*sources.plan.runs], False)[0].runs.index] == [runs[0].id]  # what verdicts read
+    assert [*sources.gather([*sources.plan.runs], False)[0].runs.index] == [runs[0].id]  # what verdicts read
     assert "unfinished: epoch 3 of 4" in {*html.list_of_runs("acid", sources)["Status"]}
     assert sources.mirrored[runs[2].id].summary["status"] == "unfinished"
     assert f"{runs[2].id}, epoch 3 of 4" in reports.write(sources)[0].read_text()

@@ -369,6 +369,6 @@ def test_the_key_of_a_server_with_a_port_is_found(tmp_path, monkeypatch):
     monkeypatch.setattr("wandb.setup", lambda: SimpleNamespace(settings=settings))
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
     monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
-    assert not logger._has_key()
+    assert not logger.has_key()
     (tmp_path / "netrc").write_text(f"machine 127.0.0.1:8765\n  login user\n  password {'0' * 40}\n")
-    assert logger._has_key()
+    assert logger.has_key()

@@ -130,7 +130,7 @@ def test_a_run_that_is_marked_as_sent_but_did_not_arrive(three, monkeypatch, tmp
         sync.create_missing_runs(three)
         sync.upload(three, {"entity": "team", "project": "unlocked"})
         with pytest.raises(DataError, match="the upload lacks 1 run") if waiting else nullcontext():
-            sync._require_arrival(three)
+            sync.require_arrival(three)
     assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [rows]
     assert len(sync.list_pending(three.mirrored.values())) == waiting
     assert capsys.readouterr().err.count("W&B has not confirmed 1 of") == losses
@@ -150,7 +150,7 @@ def test_a_project_gets_what_went_elsewhere_but_not_what_it_deleted(three, monke
         online, elsewhere, deleted = sync.create_missing_runs(three).values()
         for folder, project in ((online, "first"), (elsewhere, "first"), (deleted, "second")):
             next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
-            logger._note_project(folder, "team", project)
+            logger.note_project(folder, "team", project)
         wanted = {sync._id_of(online), sync._id_of(elsewhere)}
         online.rename(online.with_name(online.name.removeprefix("offline-")))
         monkeypatch.setattr(sync, "list_arrived", lambda *_: {"a-colleagues-run"})

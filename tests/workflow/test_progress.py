@@ -57,11 +57,13 @@ def watch(shown, clock, seconds, tick, is_live=False):
 
 
 def test_the_beginning(shown, monkeypatch):
-    """The first message has the number of runs, the expected time, and how many runs have a checkpoint or a record."""
+    """The first message has the number of runs, a long time, and how many runs have a checkpoint or a record."""
     first, *_ = shown.runs
     monkeypatch.setattr(shown.call.choice.catalogue, "find_checkpoint", {first: "a checkpoint"}.get)
-    about = f"about {human_time(sum(shown.estimates.values()) + 3 * progress.DRAWING)} with 1 at a time"
-    assert shown.beginning() == f"3 runs to train, {about}; 1 of them from checkpoints on"
+    assert shown.beginning() == "3 runs to train, 1 at a time; 1 of them from checkpoints on"
+    assert "left" not in shown.line() + shown.bar({}, 80)
+    shown.estimates = dict.fromkeys(shown.runs, 7200.0)
+    assert f"roughly {human_time(6 * 3600)}" in shown.beginning()
     del shown.runs[first]
     assert shown.beginning().endswith("; 1 there already")
 
@@ -74,7 +76,7 @@ def test_the_beginning(shown, monkeypatch):
 def test_trainings_take_turns(runtime, limits, at_once, results):
     own = Plan("quick", ["seeds=[0]"], runtime, only=["acid_table_4"])
     snakemake = workflow(own, (*own.runs,), cores=8, global_resources=limits, register_resource=limits.__setitem__)
-    assert Progress(Call(own, results, "", snakemake)).beginning().endswith(f"with {at_once} at a time")
+    assert Progress(Call(own, results, "", snakemake)).beginning().endswith(f" {at_once} at a time")
 
 
 def test_runs_figures_and_failures_are_counted(shown, capsys):

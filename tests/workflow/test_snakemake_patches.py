@@ -80,5 +80,5 @@ def test_the_sample_of_jobs_has_the_highest_priorities():
     own = JobScheduler.__new__(JobScheduler)
     own.subsample = 3
     own.workflow = SimpleNamespace(dag=SimpleNamespace(ready_jobs=[SimpleNamespace(priority=k) for k in range(500)]))
-    snakemake_patches._sample_by_priority(own)
+    snakemake_patches.sample_by_priority(own)
     assert [job.priority for job in own.open_jobs] == [499, 498, 497]

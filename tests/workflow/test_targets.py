@@ -167,4 +167,4 @@ def test_no_spelling_of_cores_is_overridden(line):
 def test_no_spelling_of_settings_is_lost(first):
     words = [*first.split(), "--config", "threads=2"]
     assert targets.snakemake_arguments(words)[-3:] == ["--config", "scale=gpu", "threads=2"]
-    assert "only the last --config" in targets._explain_repeated_config(words)
+    assert "only the last --config" in targets.explain_repeated_config(words)

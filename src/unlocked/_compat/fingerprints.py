@@ -20,7 +20,7 @@ from unlocked.papers.run import Run
 
 LATER = "844e00ddb9803029c64f60e1cb5cc7f8bd414dee"  # gives the results of 0.1.0, except for rounding
 SAME_RESULTS = history.table()["release_0_1_0"]
-_ADDED = {*fingerprint.ENGINE, *fingerprint.LOADING} - {fingerprint.LOADER}
+ADDED = {*fingerprint.ENGINE, *fingerprint.LOADING} - {fingerprint.LOADER}
 
 
 def replace_code_of_0_1_0(provenance: dict[str, Any]) -> dict[str, Any]:
@@ -40,7 +40,7 @@ def digest_then(code: Code, run: Run) -> str:
 def parts_of(code: Code, run: Run, known: Mapping[str, str] | None = None) -> dict[str, str]:
     """Return what `fingerprint.parts` returns, but for the given code. `known`: see `fingerprint.earliest`."""
     behind = run.code_behind
-    found = (code.parts(entry, behind["named"], behind["without"]) for entry in run.entries if entry not in _ADDED)
+    found = (code.parts(entry, behind["named"], behind["without"]) for entry in run.entries if entry not in ADDED)
     return {label: fingerprint.earliest(part, known) for one in found for label, part in one.items()}
 
 

@@ -34,7 +34,7 @@ UNREADABLE = "?"  # starts the random digest of what has no fingerprint
 say_once = functools.cache(say)
 
 
-def digest_entry(entry: registry._Entry) -> str:
+def digest_entry(entry: registry.Entry) -> str:
     """Return the digest of a registered thing. If a part of it cannot be read, say so and return a random one."""
     value = entry.value
     if type(value).__module__.startswith("unlocked."):

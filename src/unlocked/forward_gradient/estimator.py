@@ -39,7 +39,7 @@ from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
 from unlocked.forward_gradient.projection import coefficient
 from unlocked.forward_gradient.spaces import Vector
-from unlocked.registry import _check_shape, is_users
+from unlocked.registry import check_shape, is_users
 
 
 @dataclass
@@ -375,7 +375,7 @@ class _Estimation:
         if guess.source == "noise":
             shapes = self.space.shapes(step).items()
             drawn = ((name, self.draw(shape, outputs.dtype, outputs.device)) for name, shape in shapes)
-            return ((name, _check_shape("guess", guess.name, self._make_guess(step, z), z.shape)) for name, z in drawn)
+            return ((name, check_shape("guess", guess.name, self._make_guess(step, z), z.shape)) for name, z in drawn)
         if guess.source == "error":
             computed = self._make_guess(step, self.heads[self.last].error)
         else:
@@ -480,4 +480,4 @@ def _check_like_outputs(kind: str, method: Method, made: Tensor, step: BlockPass
     fits = isinstance(made, Tensor) and made.dim() == len(shape)
     if fits and all(size in (1, wanted) for size, wanted in zip(made.shape, shape, strict=True)):
         return made.expand(shape) if made.shape != shape else made
-    return _check_shape(kind, getattr(method, kind), made, shape, "like the block's outputs, its function's result")
+    return check_shape(kind, getattr(method, kind), made, shape, "like the block's outputs, its function's result")

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from unlocked.errors import choose
-from unlocked.forward_gradient.targets import _with_look, list_common_checks
+from unlocked.forward_gradient.targets import list_common_checks, with_look
 from unlocked.registry import check
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def register(guess: Guess) -> None:
         (source == "error" and not guess.takes_block, "comes from the error: it needs takes_block=True"),
         (guess.trains_heads and guess.redrawn, "cannot both train its auxiliary nets and redraw them"),
     )
-    GUESSES[guess.name] = _with_look("guess", guess)
+    GUESSES[guess.name] = with_look("guess", guess)
 
 
 names = GUESSES.keys

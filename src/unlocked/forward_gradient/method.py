@@ -10,7 +10,7 @@ from unlocked.settings import Rule, Settings, setting
 
 SPACES = ("weight", "activity")
 MODES = ("projection", "forward_mode")
-_CUTOFFS = ("rounding", "released")
+CUTOFFS = ("rounding", "released")
 PRECISIONS = ("float32", "bfloat16")  # of the blocks' layers: as their parameters, or autocast
 
 
@@ -70,7 +70,7 @@ class Method(Settings):
     tangents: int = setting(1, "number of random guesses that are averaged", least=1)
     distribution: str = setting("gaussian", "distribution of random guesses", names=guesses.DISTRIBUTIONS)
     span: bool = setting(False, "project every sample's target on the span of the batch's guesses; needs activity")
-    span_cutoff: str = setting("rounding", "which directions the span loses", names=_CUTOFFS)
+    span_cutoff: str = setting("rounding", "which directions the span loses", names=CUTOFFS)
 
     def check(self) -> None:
         only = self.of_guess.only_with

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
-from unlocked.registry import _set_look, check
+from unlocked.registry import check, set_look
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -69,9 +69,9 @@ def list_common_checks(entry: Any) -> tuple[tuple[object, str], ...]:
     )
 
 
-def _with_look(kind: str, entry: Any) -> Any:
+def with_look(kind: str, entry: Any) -> Any:
     """Return a guess or target with a label and a colour."""
-    _set_look(kind, entry.name, entry.label, entry.colour)
+    set_look(kind, entry.name, entry.label, entry.colour)
     if entry.label and entry.colour:
         return entry
     return replace(entry, label=entry.label or entry.name, colour=entry.colour or "#7B3294")
@@ -96,7 +96,7 @@ def register(target: Target) -> None:
         (len(losses) == 1, "must come from somewhere: uses_net, uses_heads, uses_next"),
         (target.loss not in losses, "needs as loss: net, head, next (one that it uses), or None"),
     )
-    TARGETS[target.name] = _with_look("target", target)
+    TARGETS[target.name] = with_look("target", target)
 
 
 names = TARGETS.keys

@@ -30,11 +30,11 @@ def register(name: str, *, label: str = "", colour: str = "") -> Callable[[type[
         colour: Its colour in figures, as #RRGGBB.
     """
     registry.check("gossip rule", name, {*RULES, "allreduce"})
-    registry._set_look("gossip rule", name, label, colour)
+    registry.set_look("gossip rule", name, label, colour)
 
     def add(rule: type[Rule]) -> type[Rule]:
         is_rule = all(hasattr(rule, method) for method in ("elapse", "descend", "send", "receive"))
-        registry._require("gossip rule", name, is_rule, "must be a subclass of Rule")
+        registry.require("gossip rule", name, is_rule, "must be a subclass of Rule")
         RULES[name] = rule
         return rule
 

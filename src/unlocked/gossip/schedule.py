@@ -199,7 +199,7 @@ def availability(
     """
     gradient_time, computes = clocks.gradient_events(clock, len(graph), gradients, seed)
     debts = [
-        _count_evenly(rate) if fixed_count else communications_owed(rate, seed, worker) for worker in range(len(graph))
+        count_evenly(rate) if fixed_count else communications_owed(rate, seed, worker) for worker in range(len(graph))
     ]
     owed = [0] * len(graph)  # by worker: averagings left to make
     busy = [False] * len(graph)  # by worker: whether it is averaging
@@ -274,7 +274,7 @@ def communications_owed(rate: float, seed: int, worker: int) -> Iterator[int]:
         yield from draws.poisson(rate, clocks.BLOCK).tolist()
 
 
-def _count_evenly(rate: float, phase: float = 0.0) -> Iterator[int]:
+def count_evenly(rate: float, phase: float = 0.0) -> Iterator[int]:
     """Yield whole numbers whose sum after k gradients is `phase + k rate`, rounded down; 0 <= phase < 1."""
     totals = (math.floor(phase + k * rate) for k in itertools.count())
     return (after - before for before, after in itertools.pairwise(totals))

@@ -19,7 +19,7 @@ import numpy as np
 
 from unlocked import seeding
 from unlocked.errors import SettingError, choose
-from unlocked.registry import _ORIGINS, _require, _set_look, name_of
+from unlocked.registry import ORIGINS, name_of, require, set_look
 
 Build = Callable[[int, int], nx.Graph]  # (workers, seed); the seed matters for random graphs only
 
@@ -72,7 +72,7 @@ def graph(
         smallest = function(least, 0)
         if sorted(smallest) != list(range(least)) or not nx.is_connected(smallest):
             raise SettingError("graph", name, f"with {least} workers must be connected and over 0..{least - 1}")
-        _set_look("graph", name, title, colour)
+        set_look("graph", name, title, colour)
         GRAPHS[name] = Graph(title or name, function, least, lacks)
         return function
 
@@ -177,9 +177,9 @@ def build(name: str, workers: int, seed: int = 0) -> nx.Graph:
     """
     check(name, workers)
     result = GRAPHS[name].build(int(workers), seed)
-    if _ORIGINS.get(("graph", name)):
+    if ORIGINS.get(("graph", name)):
         is_right = isinstance(result, nx.Graph) and {*result} == {*range(workers)} and nx.is_connected(result)
-        _require("graph", name, is_right, f"with {workers} workers must be connected and over 0..{workers - 1}")
+        require("graph", name, is_right, f"with {workers} workers must be connected and over 0..{workers - 1}")
     for _, _, edge in result.edges(data=True):
         edge.setdefault("weight", 1)
     return result

@@ -46,13 +46,13 @@ def measure_agreement(context: Context) -> pd.DataFrame:
     cells["counted"] = ~cells["run_ids"][preferred].duplicated() & (cells["runs"] + cells["diverged"] > 0)
     orderings = [0] * len(cells)
     reproduced = [0] * len(cells)
-    for better, lead in _list_orderings(cells):
+    for better, lead in list_orderings(cells):
         orderings[better] += 1
         reproduced[better] += lead > 0
     return cells.drop(columns="run_ids").assign(orderings=orderings, reproduced=reproduced, our_data=our_data)
 
 
-def _list_orderings(cells: pd.DataFrame) -> Iterator[tuple[int, float]]:
+def list_orderings(cells: pd.DataFrame) -> Iterator[tuple[int, float]]:
     """Yield for each clearly ordered pair the row of the cell that the paper finds better, and its lead in our runs."""
     deviations = cells["published_deviation"]
     known = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))

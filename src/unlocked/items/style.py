@@ -55,7 +55,15 @@ YELLOW = "#F0E442"
 BLUE = "#0072B2"
 RED = "#D55E00"
 PURPLE = "#CC79A7"
-_UNFINISHED = {"linewidth": 0.8, "alpha": 1, "marker": "o", "markevery": [-1], "markersize": 3.5, "mfc": "white"}
+PUBLISHED = "published"  # the `gid` of lines that are not ours
+UNFINISHED: dict[str, Any] = {
+    "linewidth": 0.8,
+    "alpha": 1,
+    "marker": "o",
+    "markevery": [-1],
+    "markersize": 3.5,
+    "mfc": "white",
+}
 
 
 def new(
@@ -170,7 +178,7 @@ def curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band
     if "unfinished" in data and (is_unfinished := data["unfinished"].notna()).any():
         for progress, own in data.assign(x=np.asarray(x)).groupby("unfinished"):
             label = f"{look.get('label', '_')} (unfinished: {progress})"
-            ax.plot(own["x"], own["mean"], **{**look, **_UNFINISHED, "label": label})
+            ax.plot(own["x"], own["mean"], **{**look, **UNFINISHED, "label": label})
         if is_unfinished.all():
             return
         x = np.asarray(x)[~is_unfinished]

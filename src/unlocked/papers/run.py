@@ -330,12 +330,12 @@ class Run(Settings):
     def pieces(self) -> dict[str, str]:
         """Digests of the pieces of code that decide the run's results, by name."""
         kind: type = type(self)
-        of_user = {f"{entry.kind} {entry.name}": digest_entry(entry) for entry in self._list_plugins()}
+        of_user = {f"{entry.kind} {entry.name}": digest_entry(entry) for entry in self.list_plugins()}
         return fingerprint.parts(*self.entries, **self.code_behind, classes=_list_classes(kind)) | of_user
 
-    def _list_plugins(self) -> list[registry._Entry]:
+    def list_plugins(self) -> list[registry.Entry]:
         """Return what the run uses of all that users have registered."""
-        return [*registry._list_entries(self.get)]
+        return [*registry.list_entries(self.get)]
 
     @functools.cached_property
     def code(self) -> str:
@@ -418,7 +418,7 @@ class PaperScale(Settings):
     Each paper's subclass adds more. In `items.yaml` they are available as `${scale.<paper>.<key>}`.
     """
 
-    _tabulates_other_runs: ClassVar[bool] = False  # whether the paper's tables give rows to runs that it lacks
+    tabulates_other_runs: ClassVar[bool] = False  # whether the paper's tables give rows to runs that it lacks
     about: str = setting("", "description for reports on this paper; empty: that of the scale")
     training: dict[str, Any] = setting(None, "run settings that differ from the paper's", empty=dict)
     items: dict[str, Any] = setting(None, "changes to single figures and tables at this scale", empty=dict)

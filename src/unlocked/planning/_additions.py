@@ -52,7 +52,7 @@ def _plan_addition(plan: Planned, selection: str, method: str) -> Addition:
             if run.id == name:
                 raise SettingError("with", method, f"changes nothing in {selected.words!r}: select other cells")
             runs[name] = plan.possible_runs.setdefault(run.id, run).id
-    looks = [registry._find_look(key, value) for key, value in changes.items()]
+    looks = [registry.find_look(key, value) for key, value in changes.items()]
     colour = next((colour for _, colour in looks if colour), "")
     places = tuple(selected.item.experiments.index(selected.cell) for selected in cells)
     return Addition(" ".join(words), ", ".join(" ".join(label.split()) for label, _ in looks), colour, places, runs)
@@ -65,6 +65,6 @@ def _change_run(plan: Planned, run: Run, changes: Mapping[str, Any]) -> Run:
     if "space" in changes:  # the run has derived this from its own space
         kept.pop("averaged", None)
     kind = factory.paper.kind_of(factory.shared | kept | dict(changes))
-    settings = factory.shared | factory._recipe(kind, factory.shared | kept | dict(changes)) | kept
+    settings = factory.shared | factory.find_recipe(kind, factory.shared | kept | dict(changes)) | kept
     settings = {key: value for key, value in settings.items() if key in dotted(kind)}
     return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()

@@ -15,7 +15,7 @@ from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.planning._item import Item, Planned
-from unlocked.planning.published import _parse_setting
+from unlocked.planning.published import parse_setting
 
 
 @dataclass(frozen=True)
@@ -68,7 +68,7 @@ def parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
     for word in re.sub(r"\s*([=,])\s*", r"\1", re.sub(r"""[\[\]"']""", "", text)).split():
         key, is_setting, values = word.partition("=")
         if is_setting:
-            parsed = [None if value == "null" else _parse_setting(value) for value in values.lower().split(",")]
+            parsed = [None if value == "null" else parse_setting(value) for value in values.lower().split(",")]
             wanted.setdefault(key, []).extend(parsed)
         else:
             names += filter(None, word.split(","))
@@ -103,7 +103,7 @@ def _filter_cells(
     candidates: Sequence[tuple[Item, TableCell]], names: Sequence[str], wanted: Mapping[str, list[Any]]
 ) -> list[tuple[Item, TableCell]]:
     """Return the candidates with the wanted settings, or raise `SettingError` with the nearest selection."""
-    described = [{**cell.settings, "published": _parse_setting(cell.value or "none")} for _, cell in candidates]
+    described = [{**cell.settings, "published": parse_setting(cell.value or "none")} for _, cell in candidates]
     for key, values in wanted.items():
         choose("cells: setting", key, [*dict.fromkeys(name for one in described for name in one), "seed"])
         known = dict.fromkeys(_format_value(one.get(key)) for one in described)

@@ -43,7 +43,8 @@ def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale)
     titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
     widths = [format_fraction(width) for width in sorted({net.width for net in nets})]
     width = f" at width {join_words(widths)}" * (widths != ["1"])
-    epochs = sorted({epochs for run in runs if (epochs := run.get("optim.epochs"))})
+    pairs = {(_describe_data([run]), epochs) for run in runs if (epochs := run.get("optim.epochs"))}
+    epochs = list(dict.fromkeys(epochs for _, epochs in sorted(pairs)))  # in the order of the data sets
     length = f"{join_words(f'{one:g}' for one in epochs)} epoch{'s' * (epochs != [1])}"
     ours = f"{_describe_data(runs)}, {join_words(titles)}{width}, {length}"
     return f"Not the paper's setting: ours is {ours}; the paper's is {theirs}."
@@ -57,7 +58,7 @@ def note_left_out(count: int) -> str:
 def _trains_as_the_paper(scale: Scale, paper: str) -> bool:
     """Return whether a scale's trainings have the settings of the scale `paper`."""
     own = scale.papers[paper]
-    if not own.recipes or own.training:
+    if not own.recipes or own.training.keys() - {"runtime"}:
         return False
     theirs = load_scale("paper").papers[paper]
     is_adjusted = own.adjustments and own.adjustments != theirs.adjustments

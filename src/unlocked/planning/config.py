@@ -100,25 +100,25 @@ def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
 
 
 @dataclass(frozen=True)
-class _OwnMethods(Settings):
+class OwnMethods(Settings):
     """Runtime settings of a whole call, which no run stores."""
 
     plugins: str = setting("", "your files or modules that register methods, e.g. mine.py,other.py")
     compare: str = setting("", "adds methods to a table or figure: 'acid_table_4 method=acid with method=mine'")
 
 
-def _read_runtime(words: Iterable[str]) -> dict[str, Any]:
-    """Parse runtime settings. Those of `_OwnMethods` stay text, and add up if they are repeated."""
+def read_runtime(words: Iterable[str]) -> dict[str, Any]:
+    """Parse runtime settings. Those of `OwnMethods` stay text, and add up if they are repeated."""
     texts: dict[str, list[str]] = {}
     for word in words:
         key, _, text = word.partition("=")
-        key, text = (key, text) if key in dotted(_OwnMethods) else ("", word)
+        key, text = (key, text) if key in dotted(OwnMethods) else ("", word)
         texts.setdefault(key, []).append(text)
-    return _join_own_methods(from_dotlist(texts.pop("", ())) | texts)
+    return join_own_methods(from_dotlist(texts.pop("", ())) | texts)
 
 
-def _join_own_methods(runtime: Mapping[str, Any]) -> dict[str, Any]:
-    """Return runtime settings in which those of `_OwnMethods` are single texts, and left out if they are empty."""
+def join_own_methods(runtime: Mapping[str, Any]) -> dict[str, Any]:
+    """Return runtime settings in which those of `OwnMethods` are single texts, and left out if they are empty."""
     joined = dict(runtime)
     for key, separator in (("plugins", ","), ("compare", ";")):
         value = joined.pop(key, None) or ""
@@ -361,11 +361,11 @@ class RunFactory:
             point, _ = migrations.without_idle(kind, point, ())
         if kind not in self._of_kind:
             self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in dotted(kind)}
-        settings = self._of_kind[kind] | self._recipe(kind, self._of_kind[kind] | point, point) | point
+        settings = self._of_kind[kind] | self.find_recipe(kind, self._of_kind[kind] | point, point) | point
         run, _ = build_run_dropping_unused(kind, settings, () if self.scale.of_0_1_0 else point)
         return run if "optim.lr" in point else lr_sweep.with_chosen_rate(run, self.scale.cells[self.paper.key])
 
-    def _recipe(self, kind: type[Run], settings: Mapping[str, Any], named: Iterable[str] = ()) -> dict[str, Any]:
+    def find_recipe(self, kind: type[Run], settings: Mapping[str, Any], named: Iterable[str] = ()) -> dict[str, Any]:
         """Return what the paper's recipes, where the scale is silent, and the scale's adjustments set for a run."""
 
         def is_on(recipe: Recipe) -> bool:
@@ -461,7 +461,7 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
         changes: overrides of its settings, e.g. `["optim.lr=0.1"]`.
         runtime: how to execute the run, e.g. `["device=cuda"]`. Settings that its kind does not have are ignored.
     """
-    asked = flatten(_read_runtime(runtime))
+    asked = flatten(read_runtime(runtime))
     load_plugins(asked.pop("plugins", ""))
     typed = from_dotlist(changes)
     merged = OmegaConf.merge(read_yaml(path), {key: value for key, value in typed.items() if key != "options"})

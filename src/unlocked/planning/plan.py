@@ -86,7 +86,7 @@ class Plan:
         only: Iterable[str] | None = None,
     ) -> None:
         self.overrides = tuple(overrides)
-        self.runtime = config._join_own_methods(runtime or {})
+        self.runtime = config.join_own_methods(runtime or {})
         load_plugins(self.runtime.get("plugins", ""))
         self.scale: Scale = config.load_scale(scale, self.overrides)
         self.possible_runs: dict[str, Run] = {}  # also those that are trained only if they are asked for
@@ -175,7 +175,7 @@ class Plan:
     def _runtime_of(self, paper: str) -> dict[str, Any]:
         """Return the `runtime` settings that runs of this paper have. Refuse one that no paper has."""
         for name in self.runtime:
-            choose("runtime", name, sorted(runtime_names(*PAPERS) | dotted(config._OwnMethods)))
+            choose("runtime", name, sorted(runtime_names(*PAPERS) | dotted(config.OwnMethods)))
         return {name: value for name, value in self.runtime.items() if name in runtime_names(paper)}
 
     def _refuse_unknown(self, entries: Mapping[str, Mapping[str, Any]]) -> None:
@@ -234,7 +234,7 @@ class Plan:
             return Item(group, key, entry, tuple(needed), tuple(cells))
         found = self._match_cells(group, [*curves, *cells], needed)
         others = sorted(needed.keys() - {name for cell in found for name in cell.runs})
-        if others and not curves and not self.scale.papers[group]._tabulates_other_runs:
+        if others and not curves and not self.scale.papers[group].tabulates_other_runs:
             right = f'is in no cell of this table; to add a row: --config compare="{group}_{key} CELLS with CHANGES"'
             raise SettingError("needs", others[0], right)
         if curves and others:
@@ -472,7 +472,7 @@ PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was prel
 
 def get_plan(scale: str, overrides: Iterable[str], runtime: Mapping[str, Any], only: Iterable[str] | None) -> Plan:
     """Return the preloaded plan if it has these settings (it may hold more than `only`), else a new `Plan`."""
-    load_plugins(config._join_own_methods(runtime).get("plugins", ""))
+    load_plugins(config.join_own_methods(runtime).get("plugins", ""))
     wanted = scale, tuple(overrides), dict(runtime)
     known = (plan for plan in PRELOADED if (plan.scale.name, plan.overrides, plan.runtime) == wanted)
     return next(known, None) or Plan(*wanted, only)

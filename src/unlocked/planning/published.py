@@ -56,7 +56,7 @@ def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
         remarks |= row.keys() - {*known, *CELL_COLUMNS}
         if not row["value"]:
             raise DataError(f"{path}, line {number}: has no value")
-        settings = {name: _parse_setting(text) for name, text in row.items() if text and name in known}
+        settings = {name: parse_setting(text) for name, text in row.items() if text and name in known}
         repeats = int(float(row["runs"])) if row["runs"] else None
         cells.append(TableCell(row["item"], settings, row["metric"], row["value"], row["deviation"], repeats))
     if remarks:
@@ -64,7 +64,7 @@ def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
     return tuple(cells)
 
 
-def _parse_setting(text: str) -> Any:
+def parse_setting(text: str) -> Any:
     """Return the number, truth value or name that a spreadsheet's cell stands for."""
     try:
         number = float(text.replace(",", "."))
@@ -138,13 +138,18 @@ def add_published(table: Table, values: Sequence[Value]) -> Table:
 
     if not values:
         return table
-    known = {(value["row"], value["column"].removesuffix(OURS)): value for value in values if value["checked"] != "no"}
+
+    def locate(*labels: str) -> tuple[str, ...]:
+        """Return a cell's labels with the paper's data set alone: `digits (paper: CIFAR-10)` as `CIFAR-10`."""
+        return tuple(re.sub(r"^.* \(paper: (.*?)\)", r"\1", label.removesuffix(OURS)) for label in labels)
+
+    known = {locate(value["row"], value["column"]): value for value in values if value["checked"] != "no"}
     given = dict(zip(table.columns, zip(*table.rows, strict=True), strict=True))
     columns: dict[str, tuple[bool, tuple[str, ...]]] = {}
     shown: list[Value] = []
     for name, numeric in zip(table.columns, table.numeric, strict=True):
         columns.setdefault(name, (numeric, given[name]))
-        theirs = [known.get((row[0], name.removesuffix(OURS))) for row in table.rows]
+        theirs = [known.get(locate(row[0], name)) for row in table.rows]
         if any(theirs):
             header = name.removesuffix(OURS) + PUBLISHED
             pairs = zip(theirs, given.get(header, [NONE] * len(theirs)), strict=True)

@@ -19,12 +19,13 @@ from matplotlib.lines import Line2D
 
 from unlocked._utils.units import plural
 from unlocked.analysis.inference import summarise
+from unlocked.items import style
 from unlocked.items._copies import note_copies
 from unlocked.items.comparison import NOT_RUN
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Figure
-from unlocked.items.table import _ADDED, NONE, OURS, Table
+from unlocked.items.table import ADDED, NONE, OURS, Table
 from unlocked.planning._item import Addition
 from unlocked.planning._selection import Selected
 from unlocked.planning.plan import Item
@@ -74,10 +75,10 @@ class _Pairs:
     def __init__(self, item: Item, addition: Addition, context: Context, sources: Sources) -> None:
         self._item = item
         self._addition = addition
-        self._label = f"{_ADDED} {addition.label}"
+        self._label = f"{ADDED} {addition.label}"
         self._paper = context.frames
         self._progress = next(filter(None, map(sources.catalogue.unfinished.get, addition.runs.values())), NOT_RUN)
-        self._added, _ = sources._gather([*dict.fromkeys(addition.runs.values())])
+        self._added, _ = sources.gather([*dict.fromkeys(addition.runs.values())])
         names = {old: new for old, new in addition.runs.items() if new in self._added.runs.index}
         runs = self._added.runs.loc[[*names.values()]].set_axis(pd.Index(names, name="run", dtype="str"))
         runs = runs.drop(columns=[*sources.settings_of(names.values())])
@@ -96,7 +97,7 @@ class _Pairs:
         """Return what the addition is, and whether its data differ from those of the paper's runs."""
         both = pd.concat([self._paper.runs.filter(self._addition.runs, axis="index"), self._added.runs])
         lost = len(self._added.diverged)
-        text = f"{_ADDED} Not the paper's: the same seeds and settings, but {self._addition.changes}"
+        text = f"{ADDED} Not the paper's: the same seeds and settings, but {self._addition.changes}"
         return text + f" ({lost} diverged)" * bool(lost) + "." + note_copies(both[~both.index.duplicated()])
 
     def _measure(self, frames: Frames, names: Iterable[str]) -> pd.Series:
@@ -107,7 +108,7 @@ class _Pairs:
         if self._frames.runs.empty:
             return _append_rows(table, {self._label: {table.columns[1]: self._progress}}, self.describe(), [])
         made = self._build(self._frames)
-        place, format_value = made._layout
+        place, format_value = made.layout
         seeds = self._frames.runs.groupby("seed").groups.items()
         by_seed = {
             seed: self._measure(self._frames, names) - self._measure(self._paper, names) for seed, names in seeds
@@ -121,7 +122,7 @@ class _Pairs:
             for row, column in place(cell):
                 name = self._label if is_one_row else f"{self._label}, in place of {row}"
                 rows.setdefault(name, {})[column + OURS] = format_value(cell)
-                rows.setdefault(f"{_ADDED} difference to {row}", {})[column + OURS] = _format_difference(difference)
+                rows.setdefault(f"{ADDED} difference to {row}", {})[column + OURS] = _format_difference(difference)
             kept = {key: value for key, value in cell.items() if not key.startswith(("published", "our_"))}
             numbers.append(kept | self._columns | difference)
         note = f"{self.describe()} Differences are paired by seed; in brackets, the 95 % interval."
@@ -144,6 +145,7 @@ class _Pairs:
 
     def _copy_curves(self, source: Any, target: Axes, lines: dict[str, Line2D]) -> None:
         curves = [line for line in source.lines if len(line.get_xdata()) and line.get_transform() is source.transData]
+        curves = [line for line in curves if line.get_gid() != style.PUBLISHED]
         names = {line.get_color(): line.get_label() for line in curves if not line.get_label().startswith("_")}
         colour = self._addition.colour
         for curve in curves:

@@ -71,11 +71,11 @@ def _describe_cell(one: Selected) -> dict[str, Any]:
 def _measure_item(item: Item, sources: Sources) -> tuple[Frames, list[Row]]:
     """Return an item's finished runs, and the row of `compare_cells` for each of its cells and curves."""
     if all(cell.metric == "accuracy" for cell in item.cells):
-        frames, _ = sources._gather(item.runs, only_histories=False)
+        frames, _ = sources.gather(item.runs, only_histories=False)
         unfinished = sources.catalogue.unfinished
         numbers = compare_cells(Context(item.name, "", "", "", frames, cells=item.experiments, unfinished=unfinished))
     else:  # the table's function knows how its values are computed
-        context = build._gather_context(item, sources)
+        context = build.gather_context(item, sources)
         frames = context.frames
         numbers = build.draw_item(item, context).numbers
     return frames, numbers.to_dict("records")

@@ -28,16 +28,16 @@ from unlocked.store._catalogue import can_draw
 
 def context_of(item: Item, plan: Plan, results: Path) -> Context:
     """Load an item's recorded or shipped runs and return the context for its function."""
-    return _gather_context(item, Sources(plan, results, Path(os.devnull)))
+    return gather_context(item, Sources(plan, results, Path(os.devnull)))
 
 
-def _gather_context(item: Item, sources: Sources) -> Context:
+def gather_context(item: Item, sources: Sources) -> Context:
     """Return the context for an item's function, from all that is known of its runs."""
     plan = sources.plan
     item = item.without_additions()
     wanted = [name for name in item.possible_runs if name in plan.runs]
     needs_histories = not item.cells or bool(item.curves) or any(cell.metric != "accuracy" for cell in item.cells)
-    frames, others = sources._gather(wanted, needs_histories, item.config.over_time)
+    frames, others = sources.gather(wanted, needs_histories, item.config.over_time)
     unfinished = {name: text for name, text in sources.catalogue.unfinished.items() if name in wanted}
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
     is_misplaced = bool(item.cells and wanted) and not sources.results.exists() and "compare" not in plan.runtime
@@ -88,11 +88,11 @@ def describe_rates(paper: str, plan: Plan) -> str:
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item, write its files to `figures/<scale>/<paper>/` and return their paths."""
-    return _write_item(item, Sources(plan, results, figures), figures)
+    return write_item(item, Sources(plan, results, figures), figures)
 
 
-def _write_item(item: Item, sources: Sources, figures: Path) -> list[Path]:
-    known = _gather_context(item, sources)
+def write_item(item: Item, sources: Sources, figures: Path) -> list[Path]:
+    known = gather_context(item, sources)
     drawn, known = add_methods(draw_item(item, known), item, known, sources)
     return output.save(drawn, item.stem(figures, sources.plan.scale.name), known)
 

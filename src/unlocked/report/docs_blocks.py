@@ -18,7 +18,7 @@ from unlocked._utils.units import plural
 from unlocked.analysis import claims
 from unlocked.analysis.inference import FEWEST
 from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
-from unlocked.items.agreement import _list_orderings, correlate_ranks
+from unlocked.items.agreement import correlate_ranks, list_orderings
 from unlocked.items.context import data_titles
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
@@ -184,7 +184,7 @@ def _write_narrow_ring(_: Scales) -> str:
     """Return the shipped runs of the ring at the scale `paper`, beside the published accuracies."""
     sources = _read_partial("paper")
     rows = []
-    for label, one in headline._compare_narrow_ring(sources).items():
+    for label, one in headline.compare_narrow_ring(sources).items():
         runs = sources.shipped_table.loc[[run.id for run in one.runs]]
         more = [f"{runs['train_loss'].mean():.3f}", f"{runs['wall_seconds'].sum() / 3600:.1f}"]
         rows.append([label, one.ours, one.published, *(more if one.runs else [NONE, NONE])])
@@ -227,7 +227,7 @@ def _write_coverage(scales: Scales) -> str:
 def _rate_agreement(cells: pd.DataFrame) -> list[str]:
     """Return the rank correlation of the column `ours`, and how many clear orderings it has; a tie counts half."""
     rho = correlate_ranks(cells)
-    leads = [lead for _, lead in _list_orderings(cells)]
+    leads = [lead for _, lead in list_orderings(cells)]
     right = sum((lead > 0) + (lead == 0) / 2 for lead in leads)
     return [NONE if pd.isna(rho) else f"{rho:.2f}".replace("-", "−"), f"{right:g} of {len(leads)}"]
 

@@ -120,7 +120,7 @@ def compare_acid(sources: Sources, workers: int) -> dict[str, Comparison]:
     return {label: _compare_cell(sources, cell) for label, cell in _find_ring_cells(sources, workers).items()}
 
 
-def _compare_narrow_ring(sources: Sources) -> dict[str, Comparison]:
+def compare_narrow_ring(sources: Sources) -> dict[str, Comparison]:
     """Return the methods of `acid_narrow_ring` by label. The paper has no doubled rate on this data set."""
     runs = [sources.plan.runs[name] for name in sources.plan.item("acid_narrow_ring").runs]
     found = {}

@@ -37,7 +37,7 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     sources = Sources(plan, results, figures if has_table else FIGURES)
     path = find_file(FIGURES, item.stem(Path(), plan.scale.name).with_suffix(".csv"))
     try:
-        return builds._write_item(item, sources, figures)
+        return builds.write_item(item, sources, figures)
     except MissingRuns as missing:
         if item.additions:
             raise
@@ -93,12 +93,12 @@ def refuse_others(item: Item, sources: Sources) -> None:
 
 def known_runs(item: Item, sources: Sources) -> list[Record]:
     """Return those of the item's runs, in its order, that are recorded here or were shipped with their histories."""
-    return sources._load_records(item.runs)
+    return sources.load_records(item.runs)
 
 
 def runs_without_histories(item: Item, sources: Sources) -> Frames:
     """Return the item's runs from the table of runs, with their settings and without histories."""
-    return Frames(sources._with_settings(sources.runs_of(item)), sources.runs.history.head(0))
+    return Frames(sources.with_settings(sources.runs_of(item)), sources.runs.history.head(0))
 
 
 def from_files(item: Item, context: Context, path: Path) -> output.Figure | Table:

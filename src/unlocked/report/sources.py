@@ -146,7 +146,7 @@ def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> li
 
 def _is_edited(one: record.Record) -> bool:
     """Return whether a record is from another version of a user's method."""
-    is_checked = bool(one.run._list_plugins()) and one.run.runtime.reuse == "same_code"
+    is_checked = bool(one.run.list_plugins()) and one.run.runtime.reuse == "same_code"
     return is_checked and not gives_same_results(one.summary["provenance"], one.run)
 
 
@@ -247,7 +247,7 @@ class Sources:
         own = runs[runs.index.isin(item.runs)]
         return own if len(own) else runs[runs["items"].map(lambda names: item.name in names).astype(bool)]
 
-    def _load_records(self, names: Sequence[str]) -> list[record.Record]:
+    def load_records(self, names: Sequence[str]) -> list[record.Record]:
         """Return those of the runs, in their order, that are recorded here or were shipped with their histories."""
         names = self._drop_superseded(names)
         found = {one.run_id: one for one in load_existing_records(names, self.plan, self.results)}
@@ -255,15 +255,15 @@ class Sources:
         found |= self._load_packed(missing)
         return [found[name] for name in names if name in found]
 
-    def _gather(
+    def gather(
         self, names: Sequence[str], only_histories: bool = True, with_unfinished: bool = False
     ) -> tuple[Frames, pd.Series]:
         """Return what is known of some runs, and those that were left out of it by `find_other_copies`."""
-        records = self._load_records(names)
+        records = self.load_records(names)
         begun = [one for one in self.load_unfinished(names if with_unfinished else ()) if one.history["step"].any()]
         frames = record.to_frames([*records, *begun])
         if not only_histories and (rest := [name for name in names if name not in frames.runs.index]):
-            rows = self._with_settings(self.shipped_table.filter(rest, axis="index"))
+            rows = self.with_settings(self.shipped_table.filter(rest, axis="index"))
             runs = pd.concat([part for part in (frames.runs, rows) if len(part)] or [frames.runs])
             frames = Frames(runs.filter(names, axis="index"), frames.history)
         if (mixed := name_copies(frames.runs)).empty:
@@ -273,7 +273,7 @@ class Sources:
         others = find_other_copies(frames.runs, groups, {one.run_id for one in records if one.folder.is_dir()})
         return frames.where(~frames.runs.index.isin(others.index)), others
 
-    def _with_settings(self, rows: pd.DataFrame) -> pd.DataFrame:
+    def with_settings(self, rows: pd.DataFrame) -> pd.DataFrame:
         """Return rows of the table of runs with the settings of their runs."""
         known = self.settings_of(rows.index)
         return rows.join(known[[name for name in known if name not in rows]])

@@ -75,7 +75,7 @@ class Catalogue:
         listed = (
             Entry("stale", self.folder(name)) if name in self.recorded else self._listed.get(name, Entry("missing"))
         )
-        if listed.state == "finished" and self.runs[name]._list_plugins():  # a user's code may have changed since
+        if listed.state == "finished" and self.runs[name].list_plugins():  # a user's code may have changed since
             listed = Entry("stale", listed.place)
         saved = self.find_checkpoint(name)
         if saved and listed.state != "finished" and saved.gradients >= listed.gradients:
@@ -89,7 +89,7 @@ class Catalogue:
         if name in self.unfinished:
             return True
         run = self.runs.get(name)
-        if run is None or name not in self.recorded or not run._list_plugins():
+        if run is None or name not in self.recorded or not run.list_plugins():
             return False
         if any(part.startswith(UNREADABLE) for part in run.pieces.values()):  # never valid, and trained at every call
             return Path(f"{self.folder(name)}{_unfinished.PARTIAL}").exists()

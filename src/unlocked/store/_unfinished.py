@@ -24,6 +24,7 @@ from unlocked.store import integrity, migrations
 PARTIAL = ".partial"
 KEPT = ".kept"
 RESTARTS = "does not continue"  # in every line about a checkpoint that is not used
+BESIDE = "ours (published),"  # in every line that compares a training with the paper's curves
 CUT_SHORT = "reached the deadline in an evaluation"
 
 

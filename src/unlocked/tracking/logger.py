@@ -112,7 +112,7 @@ class Mirror:
         settings = self._wandb.settings
         complete = finish_run(self._wandb, exit_code)
         if complete and settings.mode == "online":
-            _note_project(Path(settings.sync_dir), settings.entity, settings.project)
+            note_project(Path(settings.sync_dir), settings.entity, settings.project)
         kept = move_into_record(self.folder)
         if not complete:
             place = kept / Path(self._wandb.settings.sync_dir).name
@@ -121,17 +121,17 @@ class Mirror:
             )
 
 
-def _note_project(folder: Path, entity: str, project: str) -> None:
+def note_project(folder: Path, entity: str, project: str) -> None:
     """Note in the folder of a W&B run that a project has received it. W&B marks that it was sent, but not where to."""
     with (folder / "projects.txt").open("a", encoding="utf-8") as file:
         print(f"{entity}/{project}", file=file)
 
 
-def _list_projects(folder: Path) -> list[str]:
+def list_projects(folder: Path) -> list[str]:
     return path.read_text(encoding="utf-8").splitlines() if (path := folder / "projects.txt").is_file() else []
 
 
-def _has_key() -> bool:
+def has_key() -> bool:
     """Return whether the environment or `wandb login` has given a key for the server, without asking it."""
     import wandb
     from wandb.sdk.lib.wbauth.wbnetrc import read_netrc_auth

@@ -167,7 +167,7 @@ def caveats(item: Item, sources: Sources) -> list[str]:
     ]
     if lost := len(runs_of(item, sources, diverged=True)):
         said.append(f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status.")
-    if note := note_copies(sources._with_settings(sources.runs_of(item))):
+    if note := note_copies(sources.with_settings(sources.runs_of(item))):
         said.append(f"{note.strip()} Unlike our tables and figures, W&B's means over seeds do not keep them apart.")
     return said
 

@@ -164,18 +164,18 @@ def forget_other_projects(sources: Sources, to: dict[str, str]) -> None:
         if not folders or any(_id_of(folder) in there for folder in folders):
             continue
         offline = [folder for folder in folders if folder.name.startswith("offline-")]
-        projects = [name for folder in folders for name in logger._list_projects(folder)]
+        projects = [name for folder in folders for name in logger.list_projects(folder)]
         was_here = f"{to['entity']}/{to['project']}" in projects if projects else bool(offline)  # earlier versions
         if is_empty or not was_here:
             unmark(offline or [replay(one, sources)])
 
 
-def _require_arrival(sources: Sources) -> None:
+def require_arrival(sources: Sources) -> None:
     """Raise `DataError` if an upload has left runs behind. Without a key, no upload was meant."""
     if logger.is_reachable():
         if left := list_pending(sources.mirrored.values()):
             raise DataError(f"the upload lacks {plural(len(left), 'run')}: run the command again, which sends the rest")
-    elif logger._has_key():
+    elif logger.has_key():
         raise DataError("nothing was uploaded: run the command again when W&B can be reached and accepts the key")
 
 
@@ -190,7 +190,7 @@ def upload(sources: Sources, to: dict[str, str]) -> None:
         there = list_arrived(sources, to) if sent else set()
         lost = [folder for folder in sent if _id_of(folder) not in there]
         for folder in {*sent} - {*lost}:
-            logger._note_project(folder, to["entity"], to["project"])
+            logger.note_project(folder, to["entity"], to["project"])
         if not lost:
             return
         unmark(lost)

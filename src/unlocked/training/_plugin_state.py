@@ -35,7 +35,7 @@ class PluginState:
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        self._entries = run._list_plugins()
+        self._entries = run.list_plugins()
         self._generators = GlobalGenerators([run.device])
 
     def save(self) -> dict[str, Any] | None:

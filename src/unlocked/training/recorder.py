@@ -23,6 +23,7 @@ import torch
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.planning._shipped import UNFINISHED
+from unlocked.report._check import Commentary, is_published
 from unlocked.store import provenance, record
 from unlocked.store._unfinished import describe_progress
 from unlocked.tracking.logger import Mirror
@@ -104,7 +105,9 @@ class Recorder:
         self.total = run.estimate().gradients
         forget_peak_memory(run.device)
         record.partial_folder(folder).mkdir(parents=True, exist_ok=True)
+        items = tuple(items)
         self._mirror = Mirror(run, folder, items)
+        self._commentary = Commentary(run) if is_published(run, items) else None
 
     @property
     def seconds(self) -> float:
@@ -132,17 +135,22 @@ class Recorder:
 
     def log(self, measured: Measurement) -> None:
         """Record an evaluation. Metrics of single workers or blocks are sequences in the order of their index."""
-        self.log_recent(measured)
+        self._add(measured, is_evaluated=True)
         if warning := _compare_with_guessing(self.rows, self.run, fewest=1 if measured.step >= self.total else 2):
             print(f"{self.folder.name} does not learn: {warning}", flush=True)
 
     def log_recent(self, measured: Measurement) -> None:
-        """Record and print a measurement."""
+        """Record a measurement of the latest training batches."""
+        self._add(measured, is_evaluated=False)
+
+    def _add(self, measured: Measurement, is_evaluated: bool) -> None:
         rows = to_rows(measured, self.seconds)
         self.rows += rows
         self._mirror.send(self.rows, self.resumed > 0)
         text = " ".join(f"{row['metric']}={row['value']:.4g}" for row in rows if row["index"] < 0)
         print(f"{self.folder.name} {measured.step}/{self.total} {text}", flush=True)
+        for line in self._commentary.list_lines(self.rows, is_evaluated) if self._commentary else ():
+            print(f"{self.folder.name} {line}", flush=True)
 
     def summarise(self, status: str, counts: Mapping[str, Any]) -> dict[str, Any]:
         """Return the summary of the record. An unfinished run has no final metrics."""
@@ -164,7 +172,7 @@ class Recorder:
                 "data": {name: getattr(data, name) for name in NO_DATA} if data else NO_DATA,
                 "resumed": self.resumed,
                 "legs": [*self._legs, self._describe_leg()],
-                **({"plugins": plugins} if (plugins := [*map(str, self.run._list_plugins())]) else {}),
+                **({"plugins": plugins} if (plugins := [*map(str, self.run.list_plugins())]) else {}),
             },
         }
 

@@ -193,7 +193,7 @@ def train(
     other. Runs pause at their `runtime.until`, and when `time.time()` reaches `deadline`.
     """
     runs = [run.with_local_data() for run in runs]
-    for run in filter(Run._list_plugins, runs):  # as the user's code is now, and before a training changes its state
+    for run in filter(Run.list_plugins, runs):  # as the user's code is now, and before a training changes its state
         rewind()
         vars(run).pop("pieces", None)
         vars(run)["code"] = fingerprint.combined(run.pieces)

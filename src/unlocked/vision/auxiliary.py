@@ -17,7 +17,7 @@ from unlocked import registry
 from unlocked.errors import choose
 from unlocked.vision import predsim
 from unlocked.vision.blocks import Blocks, normalisation
-from unlocked.vision.models import _check_logits, dense, draw_, fresh_weights
+from unlocked.vision.models import check_logits, dense, draw_, fresh_weights
 from unlocked.vision.networks import HEADS
 
 HIDDEN = {"cnn": 32, "mlp": 1024}  # hidden channels or units at width 1
@@ -37,7 +37,7 @@ def register(name: str, *, label: str = "", colour: str = "", costs_like: str = 
         costs_like: The built-in one by which time and memory are estimated, e.g. for Slurm.
     """
     registry.check("auxiliary net", name, _BUILDERS)
-    registry._set_look("auxiliary net", name, label, colour)
+    registry.set_look("auxiliary net", name, label, colour)
 
     def add(function: _Build) -> _Build:
         HEADS.setdefault(name, HEADS[choose("costs_like", costs_like, HEADS)])
@@ -86,7 +86,7 @@ def build(
     function = _BUILDERS[name]  # not as one entry in fingerprints: runs also build kinds that no setting names
     offered = {"hidden": hidden, "norm": norm, "remaining": remaining, "released": released, "sides": sides}
     net = function(channels, classes, **{key: offered[key] for key in offered if key in signature(function).parameters})
-    _check_logits("auxiliary net", name, net, (channels, *sides), classes)
+    check_logits("auxiliary net", name, net, (channels, *sides), classes)
     if init != "default":
         draw_(net[-1] if name == "copy" and released else net, init)
     return net

@@ -13,8 +13,8 @@ from torch import Tensor, nn
 
 from unlocked import registry
 from unlocked.errors import choose
-from unlocked.vision.models import RESNET_PLANES, Shortcut, _try_module, _unstride_narrow_, draw_, fresh_weights
-from unlocked.vision.networks import IN_BLOCKS, NETWORKS, STEMS, _add_network, scaled
+from unlocked.vision.models import RESNET_PLANES, Shortcut, draw_, fresh_weights, try_module, unstride_narrow_
+from unlocked.vision.networks import IN_BLOCKS, NETWORKS, STEMS, add_network, scaled
 
 _Build = Callable[[int, float], Sequence[nn.Module]]
 _CHAINS: dict[str, _Build] = {}  # users' nets
@@ -70,7 +70,7 @@ def build(
         SettingError: If the name is unknown or the width leaves a layer without channels.
     """
     if name in _CHAINS:
-        registry._require("model", name, stem == "small", "has its own first layers: set model.stem=small")
+        registry.require("model", name, stem == "small", "has its own first layers: set model.stem=small")
         with fresh_weights(seed, "blocks"):
             return _build_chain(name, channels, width, norm, init)
     plain = choose("model", name, IN_BLOCKS) == "resnet18_16"
@@ -111,13 +111,13 @@ def register(
         costs_like: The built-in one by which time and memory are estimated, e.g. for Slurm.
     """
     registry.check("model", name, NETWORKS)
-    registry._set_look("model", name, label, colour)
+    registry.set_look("model", name, label, colour)
 
     def add(function: _Build) -> _Build:
         with fresh_weights(0):
             count = len(function(3, 1.0))
-        registry._require("model", name, count > 1, "must have at least two blocks")
-        _add_network(name, costs_like, count)
+        registry.require("model", name, count > 1, "must have at least two blocks")
+        add_network(name, costs_like, count)
         _CHAINS[name] = function
         return function
 
@@ -126,14 +126,14 @@ def register(
 
 def _build_chain(name: str, channels: int, width: float, norm: str, init: str) -> Blocks:
     modules = nn.ModuleList(_CHAINS[name](channels, width))
-    _unstride_narrow_(modules)
+    unstride_narrow_(modules)
     if init != "default":
         draw_(modules, init)
     features = torch.zeros(2, channels, _TRIED_SIZE, _TRIED_SIZE)
     shapes = []
     for index, block in enumerate(modules):
-        features = _try_module("model", name, block, features)
-        registry._require("model", name, getattr(features, "ndim", 0) == 4, f"block {index} must return (N, C, H, W)")
+        features = try_module("model", name, block, features)
+        registry.require("model", name, getattr(features, "ndim", 0) == 4, f"block {index} must return (N, C, H, W)")
         shapes.append((features.shape[1], max(1, _TRIED_SIZE // features.shape[2])))
     all_channels, strides = zip(*shapes, strict=True)
     return Blocks(width, norm, modules, all_channels, init, strides)

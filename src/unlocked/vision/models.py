@@ -21,7 +21,7 @@ from torch.nn import functional
 from unlocked import registry, seeding
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import choose, named
-from unlocked.vision.networks import NETWORKS, SMALL_IMAGE, _add_network, scaled
+from unlocked.vision.networks import NETWORKS, SMALL_IMAGE, add_network, scaled
 
 _Build = Callable[[int, int, int, float], nn.Module]
 MLP_UNITS = (64, 64)
@@ -84,7 +84,7 @@ def build(
     """
     make = MODELS[choose("model", name, MODELS)]
     with fresh_weights(seed, "init"):
-        return _check_logits("model", name, make(classes, channels, size, width), (channels, size, size), classes)
+        return check_logits("model", name, make(classes, channels, size, width), (channels, size, size), classes)
 
 
 def register(name: str, *, label: str = "", colour: str = "", costs_like: str = "conv") -> Callable[[_Build], _Build]:
@@ -97,38 +97,38 @@ def register(name: str, *, label: str = "", colour: str = "", costs_like: str = 
         costs_like: The built-in one by which time and memory are estimated, e.g. for Slurm.
     """
     registry.check("model", name, NETWORKS)
-    registry._set_look("model", name, label, colour)
+    registry.set_look("model", name, label, colour)
 
     def add(function: _Build) -> _Build:
-        _add_network(name, costs_like, blocks=1)
+        add_network(name, costs_like, blocks=1)
         MODELS[name] = function
         return function
 
     return add
 
 
-def _try_module(kind: str, name: str, module: nn.Module, inputs: Tensor) -> Any:
+def try_module(kind: str, name: str, module: nn.Module, inputs: Tensor) -> Any:
     """Return the output of a copy of a user's module. Raises `SettingError` if it cannot take these inputs."""
     try:
         with torch.no_grad():
             return copy.deepcopy(module).eval()(inputs)
     except Exception as error:
-        registry._require(kind, name, False, f"must give a module for inputs {tuple(inputs.shape)}: {named(error)}")
+        registry.require(kind, name, False, f"must give a module for inputs {tuple(inputs.shape)}: {named(error)}")
 
 
-def _check_logits(kind: str, name: str, module: nn.Module, shape: tuple[int, ...], classes: int) -> nn.Module:
+def check_logits(kind: str, name: str, module: nn.Module, shape: tuple[int, ...], classes: int) -> nn.Module:
     """Return a module. If it is a user's, first check that it maps samples of this shape to logits."""
-    if registry._ORIGINS.get((kind, name)):
-        logits = _try_module(kind, name, module, torch.zeros(2, *shape))
-        registry._check_shape(kind, name, logits, (2, classes), "the logits of two samples")
+    if registry.ORIGINS.get((kind, name)):
+        logits = try_module(kind, name, module, torch.zeros(2, *shape))
+        registry.check_shape(kind, name, logits, (2, classes), "the logits of two samples")
         if any(map(nn.parameter.is_lazy, module.parameters())):
             module.eval()(torch.zeros(2, *shape))
             module.train()
-        _unstride_narrow_(module)
+        unstride_narrow_(module)
     return module
 
 
-def _unstride_narrow_(module: nn.Module) -> None:
+def unstride_narrow_(module: nn.Module) -> None:
     """Give a user's narrow, strided 1×1 convolutions the workaround of `Shortcut`, or the process may crash."""
     for layer in module.modules():
         is_pointwise = isinstance(layer, nn.Conv2d) and (layer.kernel_size, layer.padding) == ((1, 1), (0, 0))

@@ -117,15 +117,15 @@ STEMS = {"small": 1, "original": 4}  # their strides: of a 3×3 convolution, and
 VARIANTS = ("default", "as_released")  # of details; as_released: as in the released code of the forward gradients paper
 
 
-def _add_network(name: str, like: str, blocks: int) -> None:
+def add_network(name: str, like: str, blocks: int) -> None:
     """Describe a user's network by the costs of a built-in one."""
-    known = NETWORKS[choose("costs_like", like, _list_networks(in_blocks=blocks > 1))]
+    known = NETWORKS[choose("costs_like", like, list_networks(in_blocks=blocks > 1))]
     NETWORKS[name] = known._replace(title=name, blocks=blocks, family="")
     for costs in (*HEADS.values(), *FIRST_LAYERS.values()) if blocks > 1 else ():
         costs[name] = costs[like]
 
 
-def _list_networks(in_blocks: bool) -> list[str]:
+def list_networks(in_blocks: bool) -> list[str]:
     return [name for name, network in NETWORKS.items() if (network.blocks > 1) == in_blocks]
 
 

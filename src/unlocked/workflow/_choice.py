@@ -166,7 +166,7 @@ def _note_results(wanted: Collection[str], catalogue: Catalogue, again: bool) ->
 
 def _keep_obtainable(names: Sequence[str], plan: Plan, notes: list[str]) -> list[str]:
     """Return the runs whose data are here or can be downloaded, and add a note on the others."""
-    is_missing = functools.cache(data._needs_fetching_by_hand)
+    is_missing = functools.cache(data.needs_fetching_by_hand)
     runs = (plan.possible_runs[name] for name in names)
     missing = {
         run.id: own.name for run in runs if (own := run.data_set) and is_missing(own.name, run.runtime.data_root)

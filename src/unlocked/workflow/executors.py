@@ -15,7 +15,7 @@ from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
 from unlocked.training._cards import SLOTS
 from unlocked.workflow.rules import group_of
-from unlocked.workflow.snakemake_patches import _limit_group_time
+from unlocked.workflow.snakemake_patches import limit_group_time
 
 LAUNCHER = "UNLOCKED_LAUNCHER"  # environment variable by which jobs learn what starts their processes
 CLUSTER_GPUS = 100_000  # stands for no limit
@@ -40,7 +40,7 @@ class Executor:
         is_remote = planned or not workflow.local_exec
         os.environ[LAUNCHER] = "srun" if is_remote and (planned or workflow.executor_plugin.name == "slurm") else ""
         if is_remote:
-            _limit_group_time()
+            limit_group_time()
             workflow.register_resource("turns", 1)
             if workflow.global_resources.get("gpu").value == 1:  # the default, which is meant for this machine's GPU
                 workflow.register_resource("gpu", CLUSTER_GPUS)

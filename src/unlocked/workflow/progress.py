@@ -22,7 +22,7 @@ from unlocked._utils.units import human_time, plural
 from unlocked.planning.plan import Plan
 from unlocked.store import integrity
 from unlocked.store._catalogue import STARTING as STARTING
-from unlocked.store._unfinished import CUT_SHORT, RESTARTS
+from unlocked.store._unfinished import BESIDE, CUT_SHORT, RESTARTS
 from unlocked.workflow.scheduling import Call
 from unlocked.workflow.terminal import STATUS
 
@@ -30,9 +30,12 @@ EVERY = 30.0  # least seconds between two lines of a log; later a tenth of the t
 TICK = 1.0  # seconds between two looks at the jobs
 DRAWING = 1.0  # estimated core seconds for a figure or table
 MEMORY = 120.0  # least seconds over which the speed is measured
+_LONG = 3 * 3600.0  # planned seconds from which even a rough estimate is worth giving
 LOGGED = re.compile(rb"^\S+ (\d+)/(\d+) ", re.MULTILINE)  # a line that `tracking.Recorder` prints after an evaluation
 _NOT_LEARNING = re.compile(rb"^\S+ does not learn: .*", re.MULTILINE)  # a line that may follow it
-_NOTICE = re.compile(rf"^(?:unlocked: )?(.* (?:{RESTARTS}|{CUT_SHORT}|is damaged)\b.*)\n", re.MULTILINE)
+_NOTICE = re.compile(
+    rf"^(?:unlocked: )?(.* (?:{RESTARTS}|{CUT_SHORT}|{re.escape(BESIDE)}|is damaged).*)\n", re.MULTILINE
+)
 TAIL = 4000  # bytes at the end of a log that are searched for the last evaluation
 SHOWN = 2  # maximum number of runs named in a line
 FAILURES = 10  # maximum number of failed jobs that are named
@@ -77,14 +80,14 @@ class Progress:
         self.started = time.time()
         jobs = list(call.workflow.dag.needrun_jobs())
         self._trainings = {job.wildcards.run: job for job in jobs if job.rule.name in call.rules and self.runs}
-        self._drawings = [job for job in jobs if job.rule.name in call.plan.items]
-        self.items = len(self._drawings)
+        self.drawings = [job for job in jobs if job.rule.name in call.plan.items]
+        self.items = len(self.drawings)
         chosen = call.choice.seconds
         self.estimates = {}
         for name, run in self.runs.items():
             done, _ = call.choice.catalogue.find_stretch(name)
             self.estimates[name] = chosen.get(name, (1 - done) * run.estimate().seconds + STARTING)
-        self.at_once = _count_at_once(call.plan, call.workflow, call.workflow.local_exec)
+        self.at_once = count_at_once(call.plan, call.workflow, call.workflow.local_exec)
         self._busy = min(self.at_once, len(self.estimates) or self.items or 1)  # jobs that share the observed speed
         self.speed = Speed(self._busy, max(self.estimates.values(), default=0.0))
         self.took: dict[str, float] = {}  # the runs that are done, with the seconds after which they were seen to be
@@ -140,7 +143,7 @@ class Progress:
         return running
 
     def _relay_notices(self, runs: Iterable[str]) -> None:
-        """Print what the logs of runs say about checkpoints that were not used and evaluations that were cut short."""
+        """Print what the logs of runs say about published curves, unused checkpoints and evaluations cut short."""
         for name in runs:
             for line in _NOTICE.findall((self._read_log(name) or b"").decode(errors="replace")):
                 STATUS.clear()
@@ -149,11 +152,13 @@ class Progress:
     def beginning(self) -> str:
         """Return the first line.
 
-        For example: `12 runs to train, about 40 s with 2 at a time; 3 of them from checkpoints on; 8 there already`.
+        For example: `12 runs to train, 2 at a time; 3 of them from checkpoints on; 8 there already`.
         """
         begun = sum(self.call.choice.catalogue.find_checkpoint(name) is not None for name in self.runs)
         there = sum(job.rule.name in self.call.rules for job in self.call.workflow.dag.jobs) - len(self.runs)
-        takes = f"about {human_time(self.left({}))} with {self.at_once} at a time"
+        takes = f"{self.at_once} at a time"
+        if (seconds := self.left({})) > _LONG:
+            takes = f"roughly {human_time(seconds)} (machines differ threefold) with {takes}"
         parts = [
             f"{plural(len(self.runs), 'run')} to train, {takes}",
             f"{begun} of them from checkpoints on" * (begun > 0),
@@ -176,7 +181,7 @@ class Progress:
             f"{self.drawn} of {self.items} figures and tables" * bool(self.items),
             f"{len(self.failed)} failed" * bool(self.failed),
             f"running: {', '.join(shown[:SHOWN])}{more}" * bool(shown),
-            f"about {human_time(self.left(running))} left",
+            f"about {human_time(self.left(running))} left" if self._knows_speed else "",
         ]
         return "; ".join(filter(None, parts))
 
@@ -188,7 +193,7 @@ class Progress:
             f"runs {len(self.took)}/{len(self.estimates)}" * bool(self.estimates),
             f"figures and tables {self.drawn}/{self.items}" * bool(self.items),
             f"{len(self.failed)} failed" * bool(self.failed),
-            f"{human_time(self.left(running))} left",
+            f"{human_time(self.left(running))} left" if self._knows_speed else "",
         ]
         text = "  ".join(filter(None, parts))
         length = max(0, min(BAR, width - len(text) - 1))
@@ -210,7 +215,7 @@ class Progress:
             self.estimates
         )
         done += [f"built {self.drawn} of {self.items} figures and tables"] * bool(self.items)
-        missing = [job.rule.name for job in self._drawings if not self.call.workflow.dag.finished(job)]
+        missing = [job.rule.name for job in self.drawings if not self.call.workflow.dag.finished(job)]
         stuck = [name for name in self.took if name not in left and self._find_warning(name)]
         parts = [
             f"{' and '.join(done) or 'ended'} in {human_time(time.time() - self.started)}",
@@ -222,15 +227,15 @@ class Progress:
         ]
         return "; ".join(filter(None, parts))
 
-    def _list_held_back(self) -> list[str]:
+    def list_held_back(self) -> list[str]:
         """Return the papers' tables and figures that were not built because a job before them failed."""
-        waiting = (job for job in self._drawings if not self.call.workflow.dag.finished(job) and job not in self.failed)
+        waiting = (job for job in self.drawings if not self.call.workflow.dag.finished(job) and job not in self.failed)
         return [job.rule.name for job in waiting if self.failed and self.call.plan.items[job.rule.name].experiments]
 
     @property
     def drawn(self) -> int:
         """The number of figures and tables that this call has built."""
-        return sum(map(self.call.workflow.dag.finished, self._drawings))
+        return sum(map(self.call.workflow.dag.finished, self.drawings))
 
     def finished(self) -> Iterator[tuple[str, float]]:
         """Yield the runs that have finished since the last look, with the seconds since the start."""
@@ -252,7 +257,8 @@ class Progress:
         """Return the end of a run's log, or None if it has none yet because it waits in a cluster's queue."""
         log = self.call.folder(name).parent / "logs" / f"{name}.log"
         with suppress(FileNotFoundError), log.open("rb") as file:
-            file.seek(max(0, log.stat().st_size - TAIL))
+            if file.seek(max(0, log.stat().st_size - TAIL)):
+                file.readline()  # which has lost its beginning
             return file.read()
         return None
 
@@ -270,6 +276,12 @@ class Progress:
         return min(max(work, max(rest, default=0.0) * self._busy) / self.speed.value, max(0.0, allowed))
 
     @property
+    def _knows_speed(self) -> bool:
+        """Whether enough work was observed to tell the time left."""
+        done = self.speed.works[-1]
+        return done >= self._work / 10 or done >= MEMORY
+
+    @property
     def _work(self) -> float:
         return sum(self.estimates.values()) + DRAWING * self.items
 
@@ -278,7 +290,7 @@ class Progress:
         return sum(self.estimates[name] * part for name, part in parts.items()) + DRAWING * self.drawn
 
 
-def _count_at_once(plan: Plan, workflow: Any, is_local: bool) -> int:
+def count_at_once(plan: Plan, workflow: Any, is_local: bool) -> int:
     """Return how many trainings run at the same time: as many as there are cores for, or GPUs on this machine."""
     runtime = plan.runtime
     cores = workflow.resource_settings.cores or 1  # a dry run needs none

@@ -22,6 +22,7 @@ from typing import Any
 
 from unlocked import fingerprint
 from unlocked._utils.console import say
+from unlocked._utils.paths import PROGRAM
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -35,7 +36,7 @@ from unlocked.store._catalogue import Catalogue
 from unlocked.store.integrity import closest_existing, refuse_impossible
 from unlocked.workflow import snakemake_patches, targets, terminal
 from unlocked.workflow._choice import Choice, Request, choose_all, choose_runs, share_cores
-from unlocked.workflow.progress import Progress, _count_at_once, what_to_open
+from unlocked.workflow.progress import Progress, count_at_once, what_to_open
 from unlocked.workflow.scheduling import Call
 
 STARTED = time.time()
@@ -49,7 +50,14 @@ OF_TRAININGS = (
     "pilot",
 )  # parts of a scale that `settings_digest` leaves out
 SHORT = 0.1  # runs shorter than this fraction of `job_minutes` can share a job
+_MANY_RUNS = 100  # a call that trains more takes minutes at least
 NO_BRACES = r"[^{}]+"  # for folder names, because Snakemake reads braces as wildcards
+_CHECK = {  # the settings of the target `check`, unless the call gives others
+    "scale": "paper",
+    "cells": "forward_gradient_figure_4 auxiliary=cnn seed=0",
+    "until": 0.5,
+    "again": True,
+}
 TRUTH = {"true": True, "false": False}  # Snakemake passes these words of a command line on as text
 
 
@@ -96,6 +104,7 @@ class Setup:
         If a setting or a published value is invalid, print one line and end Snakemake.
         """
         values = {key: TRUTH.get(value, value) if isinstance(value, str) else value for key, value in values.items()}
+        values = _preset_check(values, workflow) if _is_check(workflow) else values
         runtime = {key: value for key, value in values.items() if key not in dotted(WorkflowSettings)}
         given = {key: value for key, value in values.items() if key not in runtime}
         try:
@@ -105,7 +114,7 @@ class Setup:
                 choose(
                     "--config",
                     key,
-                    sorted(dotted(WorkflowSettings) | dotted(config._OwnMethods) | config.runtime_names(*PAPERS)),
+                    sorted(dotted(WorkflowSettings) | dotted(config.OwnMethods) | config.runtime_names(*PAPERS)),
                 )
             own = _read_settings(given)
             for paper in PAPERS:
@@ -130,7 +139,7 @@ class Setup:
         shipped results are used, and so are those that decide which runs there are.
         """
         all_values = runtime or self.plan.only_shipped
-        deciding = {"precision", *["reuse"] * (not self.chosen.is_whole), *dotted(config._OwnMethods)}
+        deciding = {"precision", *["reuse"] * (not self.chosen.is_whole), *dotted(config.OwnMethods)}
         values = [
             f"{key}={'null' if value is None else value}"
             for key, value in self.plan.runtime.items()
@@ -153,6 +162,31 @@ class Setup:
         return bool(self.chosen.runs) and "compare" not in self.plan.runtime  # a user's methods are not shipped
 
 
+def _is_check(workflow: Any) -> bool:
+    return workflow is not None and _is_ours(workflow.main_snakefile) and "check" in _parse_targets(*sys.argv)
+
+
+def _preset_check(values: Mapping[str, Any], workflow: Any) -> dict[str, Any]:
+    """Return the settings of the check, and pass them on to a cluster's jobs, which have other targets."""
+    added = [f"{key}={value}" for key, value in _CHECK.items() if key not in values]
+    workflow.config_settings.config_args = [*(workflow.config_settings.config_args or ()), *added]
+    return {**_CHECK, **values}
+
+
+def _refuse_unpublished(plan: Plan, own: WorkflowSettings) -> None:
+    """Raise `SettingError` if the check would train a run whose curves the paper does not plot."""
+    from unlocked.report._check import FIGURES, is_published
+
+    if len(_parse_targets(*sys.argv)) > 1:
+        raise SettingError("target", "check", "has settings of its own: build other targets in another call")
+    for name in (name for cell in select_cells(plan, own.cells) for name in cell.runs):
+        if not is_published(
+            plan.possible_runs[name], [key for key in FIGURES if name in plan.items[key].possible_runs]
+        ):
+            right = "select curves of forward_gradient_figure_3 to 6, 8 or 9, at the size of scale=paper"
+            raise SettingError("cells", own.cells, f"has {name}, whose curves are not published: {right}")
+
+
 def _read_settings(given: dict[str, Any]) -> WorkflowSettings:
     """Return the workflow's settings. `set` and `cells` can be one text or a list of words."""
     if isinstance(given.get("set", 0), str | None):  # None if `set=` has no value
@@ -171,10 +205,12 @@ def _choose(plan: Plan, own: WorkflowSettings, workflow: Any) -> tuple[Plan, Cho
     if workflow is not None and not workflow.is_main_process:  # a cluster's job, whose run the main process chose
         plan = plan.including(plan.possible_runs)
         return plan, replace(choose_all(plan, catalogue), pauses=pauses, hours=own.hours)
+    if _is_check(workflow):
+        _refuse_unpublished(plan, own)
     words = _parse_targets(*sys.argv) if workflow else []  # Snakemake reads its targets only after the Snakefile
     named = [name for word in words for name in ([word] if word in plan.items else _list_group(plan, word))]
     is_local = not targets.runs_on_cluster(sys.argv[1:])
-    at_once = _count_at_once(plan, workflow, is_local) if workflow else 1
+    at_once = count_at_once(plan, workflow, is_local) if workflow else 1
     request = Request(own.cells, own.hours, own.again, at_once, () if "all" in words else dict.fromkeys(named))
     if own.cells or pauses or ("compare" in plan.runtime and not plan.only_shipped):
         _refuse_limits(plan, words)
@@ -235,7 +271,7 @@ def refuse_unknown_targets(arguments: Sequence[str], snakefile: str) -> None:
     if "snakemake" not in program or not _is_ours(snakefile):
         return
     named = [word for word in _parse_targets(*arguments) if word.isidentifier()]
-    if line := targets.explain_unknown(words, config.ROOT, named) or targets._explain_repeated_config(words):
+    if line := targets.explain_unknown(words, config.ROOT, named) or targets.explain_repeated_config(words):
         sys.exit(f"unlocked: {line}")
 
 
@@ -264,12 +300,17 @@ class Display:
         tell_unsettled(self.setup)
         self.progress = Progress(self.call)
         self.progress.start(bar=self.is_brief)
+        if self.is_brief and self.setup.plan.scale.name == "quick" and len(self.progress.runs) > _MANY_RUNS:
+            say(f"meanwhile, our results are in docs/gallery.md; as one page: {PROGRAM} report --scale photographs")
 
     def report_success(self) -> None:
         """Print what was built, and what to open."""
         self._sum_up()
         if self.setup.chosen.pauses:
             self._pack_runs()
+        if _is_check(self.call.workflow):
+            picture = self.setup.results / self.setup.plan.scale.name / "check.png"
+            sys.exit(self._run_command("curves", self.setup.chosen.cells, "--out", str(picture)))
         self._show_cells()
         say(what_to_open(self.call, self.setup.figures))
 
@@ -280,7 +321,7 @@ class Display:
             self.setup.chosen.runs
             and not self.setup.chosen.is_whole
             and self.progress
-            and (held := self.progress._list_held_back())
+            and (held := self.progress.list_held_back())
         ):
             say("drawing them without the runs that failed")
             self._run_command("item", *held, stdout=subprocess.DEVNULL)
@@ -304,16 +345,18 @@ class Display:
             for path in (Path(files_of(setup, item).get("md", "")) for item in compared):
                 lines = path.read_text(encoding="utf-8").splitlines() if path.is_file() else []
                 print(*(line for line in lines if line.startswith(("|", "‡"))), sep="\n")
-        elif self.progress and any(setup.plan.items[job.rule.name].cells for job in self.progress._drawings):
+        elif self.progress and any(setup.plan.items[job.rule.name].cells for job in self.progress.drawings):
             catalogue = Catalogue(setup.plan, setup.results, setup.figures)
             there = catalogue.recorded.union(catalogue.packed)
             filled = [not there.isdisjoint(one.cell.possible) for one in select_cells(setup.plan, "")]
             say(f"{sum(filled)} of {len(filled)} cells with a published accuracy have a result at this scale")
 
-    def _run_command(self, *words: str, stdout: int | None = None) -> None:
+    def _run_command(self, *words: str, stdout: int | None = None) -> int:
         options = shlex.split(self.setup.options("--figures", self.setup.figures))
         options = [word for word in options if not word.startswith("until=")]  # costs and commands are for the rest
-        subprocess.run([sys.executable, "-m", "unlocked", *words, *options], stdout=stdout, check=False)
+        return subprocess.run(
+            [sys.executable, "-m", "unlocked", *words, *options], stdout=stdout, check=False
+        ).returncode
 
     def _sum_up(self) -> None:
         if self.progress is not None:
@@ -324,8 +367,8 @@ def calm_scheduler(workflow: Any) -> None:
     """Keep Snakemake's scheduler from taking the time of the trainings, see `snakemake_patches`."""
     snakemake_patches.allow_one_timer(workflow.scheduler)
     snakemake_patches.allow_signals(workflow.scheduler)
-    snakemake_patches._sample_by_priority(workflow.scheduler)
-    snakemake_patches._show_cluster_errors(workflow.scheduler)
+    snakemake_patches.sample_by_priority(workflow.scheduler)
+    snakemake_patches.show_cluster_errors(workflow.scheduler)
 
 
 def enter_environment(snakemake_python: str) -> None:

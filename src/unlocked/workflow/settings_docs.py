@@ -8,14 +8,14 @@ from collections.abc import Iterable
 
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning.config import ROOT, ScaleHead, _OwnMethods, first_line
+from unlocked.planning.config import ROOT, OwnMethods, ScaleHead, first_line
 from unlocked.settings import Spec, names, specs
 from unlocked.workflow.rules import WorkflowSettings
 
 PAGE = ROOT / "docs" / "settings.md"
 TYPES = {int: "integer", float: "number", bool: "boolean", str: "string", dict: "object"}
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
-RUNTIMES = [*dict.fromkeys(spec.kind for kind in KINDS for spec in specs(kind) if spec.name == "runtime"), _OwnMethods]
+RUNTIMES = [*dict.fromkeys(spec.kind for kind in KINDS for spec in specs(kind) if spec.name == "runtime"), OwnMethods]
 HEAD = ("setting", "type", "default", "allowed", "meaning", "of")
 Declared = Iterable[tuple[str, Spec]]  # pairs of dotted name and declaration
 

@@ -50,7 +50,7 @@ def allow_signals(scheduler: Any) -> None:
         scheduler._lock = threading.RLock()
 
 
-def _sample_by_priority(scheduler: Any) -> None:
+def sample_by_priority(scheduler: Any) -> None:
     """Let `--scheduler-subsample` consider the jobs with the highest priority instead of random ones."""
     kind: Any = type(scheduler)
     if getattr(scheduler, "subsample", None) and isinstance(getattr(kind, "open_jobs", None), property):
@@ -61,7 +61,7 @@ def _sample_by_priority(scheduler: Any) -> None:
         scheduler.__class__ = type(kind.__name__, (kind,), {"open_jobs": property(list_first)})
 
 
-def _show_cluster_errors(scheduler: Any) -> None:
+def show_cluster_errors(scheduler: Any) -> None:
     """Print why the cluster has refused or ended a job, each reason once."""
     executor = getattr(scheduler, "_executor", None)
     if (report := getattr(executor, "print_job_error", None)) is None:
@@ -80,7 +80,7 @@ def _show_cluster_errors(scheduler: Any) -> None:
 
 
 @functools.cache
-def _limit_group_time() -> None:
+def limit_group_time() -> None:
     """Let short runs that share a job ask for the time that `--set-resources` names, not for a multiple of it."""
     from snakemake.jobs import GroupJob
 

@@ -60,7 +60,7 @@ def _respell(words: Iterable[str]) -> list[str]:
     return spelt
 
 
-def _explain_repeated_config(words: Sequence[str]) -> str | None:
+def explain_repeated_config(words: Sequence[str]) -> str | None:
     """Return a line if Snakemake itself was given `--config` twice, of which it keeps the last."""
     is_repeated = sum(word in CONFIG for word in _respell(words)) > 1
     return "Snakemake would keep only the last --config: give it once, with all settings" if is_repeated else None

@@ -16,7 +16,7 @@ from torch import Tensor, nn
 _HABIT = 10  # steps in a row with a load, after which loads are the loop's way of editing; else no averaging would last
 
 
-class _Change(NamedTuple):
+class Change(NamedTuple):
     """What has happened to the parameters, by their indices."""
 
     loaded: Sequence[int] = ()
@@ -24,7 +24,7 @@ class _Change(NamedTuple):
     is_far: bool = False  # whether the loaded weights are too far from the old ones to be averaged with them
 
 
-def _total_norm(tensors: Sequence[Tensor]) -> float:
+def total_norm(tensors: Sequence[Tensor]) -> float:
     norms = [torch.linalg.vector_norm(t, dtype=torch.promote_types(t.dtype, torch.float32)) for t in tensors]
     return math.hypot(*map(float, norms))
 
@@ -46,7 +46,7 @@ class _LoadHook:
         return getattr, ("", "format")
 
 
-def _hook_loads(model: nn.Module, parameters: list[Tensor], report: Callable[[int], None]) -> list[Any]:
+def hook_loads(model: nn.Module, parameters: list[Tensor], report: Callable[[int], None]) -> list[Any]:
     """Report loads of these parameters, tied ones once. Return the handles of the hooks."""
     unhooked = {p: index for index, p in enumerate(parameters)}
     handles = []
@@ -56,7 +56,7 @@ def _hook_loads(model: nn.Module, parameters: list[Tensor], report: Callable[[in
     return handles
 
 
-class _Edits:
+class Edits:
     """The history that tells loads from edits."""
 
     def __init__(self) -> None:
@@ -81,7 +81,7 @@ class _Edits:
         self.loads = {}
         self.saved_norm = None
 
-    def classify(self, before: list[Tensor], now: list[Tensor], far: float, is_final: bool) -> _Change:
+    def classify(self, before: list[Tensor], now: list[Tensor], far: float, is_final: bool) -> Change:
         """Compare the parameters with their values after the last step.
 
         Args:
@@ -90,16 +90,16 @@ class _Edits:
         """
         changed = [k for k, old in enumerate(before) if not torch.equal(old, now[k].to(old))]
         if not changed and {*self.loads.values()} != {1}:
-            return _Change()
-        distance = math.hypot(*(_total_norm([now[k] - before[k]]) for k in changed))
-        is_far = not distance <= far * _total_norm(before)
+            return Change()
+        distance = math.hypot(*(total_norm([now[k] - before[k]]) for k in changed))
+        is_far = not distance <= far * total_norm(before)
         if self._is_saved_model(now, if_unknown=not (is_far or is_final)):
-            return _Change(edited=changed)
+            return Change(edited=changed)
         if self.was_edited and not self.loads and math.isfinite(distance):  # e.g. noise at every step
             is_far = False
         if is_far or is_final:
-            return _Change(sorted({*changed, *self.loads}), is_far=is_far)
-        return _Change([*self.loads], [k for k in changed if k not in self.loads])
+            return Change(sorted({*changed, *self.loads}), is_far=is_far)
+        return Change([*self.loads], [k for k in changed if k not in self.loads])
 
     def _is_saved_model(self, values: list[Tensor], if_unknown: bool) -> bool:
         """Return whether a script that resumes has loaded the model's state after that of the gossip."""
@@ -107,4 +107,4 @@ class _Edits:
             return False
         if math.isnan(self.saved_norm):
             return if_unknown
-        return math.isclose(_total_norm(values), self.saved_norm, rel_tol=1e-6)
+        return math.isclose(total_norm(values), self.saved_norm, rel_tol=1e-6)

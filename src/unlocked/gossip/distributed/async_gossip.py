@@ -31,13 +31,13 @@ from torch.nn.parameter import is_lazy
 from unlocked.errors import SettingError, choose
 from unlocked.gossip.compression import bits_of
 from unlocked.gossip.distributed import buffers, start
-from unlocked.gossip.distributed._edits import _total_norm
+from unlocked.gossip.distributed._edits import total_norm
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
 from unlocked.gossip.distributed.parameters import ModelVectors, as_real, layout_of, list_trained
 from unlocked.gossip.distributed.rendezvous import interface_address
 from unlocked.gossip.distributed.steps import Steps, unwrap_model
-from unlocked.gossip.distributed.wire import _join_threads
+from unlocked.gossip.distributed.wire import join_threads
 
 VERSION = 2  # format of `state_dict`; states of version 1 have no version number
 _EXIT_SECONDS = 6.0  # for which the end of the process waits for gossip's threads
@@ -166,7 +166,7 @@ class AsyncGossip:
         except BaseException:
             self._steps.close()
             raise
-        self._steps._follow_changes(self._averaging)
+        self._steps.follow_changes(self._averaging)
         _UNCLOSED.add(self)
 
     def _connect(self, group: start.Group | start.Guest, rate: float, **options: Any) -> None:
@@ -292,7 +292,7 @@ class AsyncGossip:
         self._steps.check()
         self._stepped = None
         self._averaging.freeze()
-        self._steps._accept_change(is_final=True)
+        self._steps.accept_change(is_final=True)
         self._vectors._flush()
         with self._changed:
             self._sharing = True
@@ -354,7 +354,7 @@ class AsyncGossip:
             if not (self._is_reading or vectors._edits.loads):
                 return vectors.x
             x = vectors.x.clone()
-            vectors._preview(vectors._find_change(is_final=True), x)
+            vectors.preview(vectors.find_change(is_final=True), x)
             return x
 
     def _sample(self) -> Sample:
@@ -423,19 +423,19 @@ class AsyncGossip:
         with vectors.locked():
             if vectors._later:
                 vectors._mix()
-            change = vectors._find_change()
+            change = vectors.find_change()
             x = vectors.x.clone()
             x_tilde = vectors.x_tilde.clone() if vectors.constants.momentum else x
-            ahead = vectors._preview(change, x, x_tilde)
+            ahead = vectors.preview(change, x, x_tilde)
             age = vectors.age()
             counts = {**self._counts, "owed": averaging.owed}
             peers = {"asked": {**averaging.asked}, "answered": {**averaging.answered}}
         x = x.cpu()
         x_tilde = x_tilde.cpu() if vectors.constants.momentum else x
-        rest: dict[str, Any] = {"model_norm": _total_norm(vectors._values())}
+        rest: dict[str, Any] = {"model_norm": total_norm(vectors._values())}
         if vectors.outer is not None:
             rest |= {"outer": copy.deepcopy(vectors.outer.state_dict()), "ahead": ahead.cpu()}
-            vectors._reset_outer(change, rest["outer"]["state"])
+            vectors.reset_outer(change, rest["outer"]["state"])
         saved = buffers.list_persistent(self._model)  # resuming restores them, as the start has copied rank 0's
         rest["buffers"] = {name: buffer.detach().cpu().clone() for name, buffer in saved.items()}
         return {"version": VERSION, "x": x, "x_tilde": x_tilde, "age": age, "counts": counts, "peers": peers, **rest}
@@ -499,7 +499,7 @@ def _end_threads() -> None:
         if gossip._service is not None:
             gossip._service._closing.set()
             gossip._service.close()
-    _join_threads(_EXIT_SECONDS)
+    join_threads(_EXIT_SECONDS)
 
 
 os.register_at_fork(after_in_child=_UNCLOSED.clear)

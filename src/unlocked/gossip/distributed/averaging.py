@@ -65,7 +65,7 @@ from unlocked.gossip.distributed.wire import (
     read,
     start_thread,
 )
-from unlocked.gossip.schedule import _count_evenly, communications_owed
+from unlocked.gossip.schedule import communications_owed, count_evenly
 
 LOG = logging.getLogger("unlocked.gossip")
 BACKLOG = 2.0  # gradients whose averagings may be due before they are dropped, or the training has to wait
@@ -179,9 +179,7 @@ class Averaging:
         self._seed = seed
         self._owed = 0  # averagings not yet left to a stream
         self._most_owed = int(BACKLOG * max(1.0, rate))
-        self._debts = (
-            _count_evenly(rate / 2, rank % 2 / 2) if fixed_count else communications_owed(rate / 2, seed, rank)
-        )
+        self._debts = count_evenly(rate / 2, rank % 2 / 2) if fixed_count else communications_owed(rate / 2, seed, rank)
         self._draws = seeding.generator(seed, "partners", rank)
         self._partner = -1
         self._last_done = -math.inf  # when the last averaging that this worker started on its host ended

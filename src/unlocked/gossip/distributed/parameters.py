@@ -25,7 +25,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
-from unlocked.gossip.distributed._edits import _Change, _Edits
+from unlocked.gossip.distributed._edits import Change, Edits
 from unlocked.gossip.distributed.vectors import Vectors, copy
 from unlocked.gossip.momentum import Constants, average_, descend_
 
@@ -196,7 +196,7 @@ class ModelVectors(Vectors):
         self._starts = [0, *accumulate(piece.numel() for piece in self._own)]  # of the parameters in a vector
         self._written = False  # whether the last `step` has already done the work of `copy_to_model`
         self._mark = self._marks()
-        self._edits = _Edits()
+        self._edits = Edits()
         self._stepped = self._given  # the model's values after the last step
         self._deferred: list[Tensor] = []  # memory for them, if that step is not yet added to x
         self._norms: dict[int, Tensor] = {}  # of those that are not in that memory yet
@@ -258,7 +258,7 @@ class ModelVectors(Vectors):
         """Continue after an optimiser step that is not yet added to x. `by_hand` is as in `step`."""
         with self.changed:
             if by_hand:
-                self._accept(self._find_change())
+                self._accept(self.find_change())
             self._end_step(self._deferred)
             self._remember()
 
@@ -294,7 +294,7 @@ class ModelVectors(Vectors):
         """
         with self.locked():
             if by_hand:
-                self._accept(self._find_change())
+                self._accept(self.find_change())
             self._follow()
             self._shown = self.moves
 
@@ -311,7 +311,7 @@ class ModelVectors(Vectors):
         """Add the model's change to x and x_tilde between two steps, without changing the model."""
         with self.locked():
             alone = self._alone()
-            self._accept(self._find_change())
+            self._accept(self.find_change())
             self._follow(fresh=True)
             copy_all(self._given, self._values(), self._alike)
             self._shown = self.moves if alone else -1
@@ -387,7 +387,7 @@ class ModelVectors(Vectors):
         """Return whether a parameter has the values that the last step gave it."""
         return torch.equal(self._recall(index), as_real(self.parameters[index]).to(self.x))
 
-    def _count_load(self, index: int) -> bool:
+    def count_load(self, index: int) -> bool:
         """Note that a parameter is about to be loaded. Return whether x may be replaced at the next step."""
         with self.locked():
             if self._is_stepping:
@@ -395,8 +395,8 @@ class ModelVectors(Vectors):
             self._edits.count_load(index, self._is_unchanged(index))
             return bool(self._edits.loads)
 
-    def _needs_comparison(self) -> bool:
-        """Return whether `_find_change` is worth its time before a step, and note whether the model was written to."""
+    def needs_comparison(self) -> bool:
+        """Return whether `find_change` is worth its time before a step, and note whether the model was written to."""
         edits = self._edits
         if self._is_stepping:
             return False
@@ -411,15 +411,15 @@ class ModelVectors(Vectors):
         edits.is_edited |= is_written
         return is_written and (self.outer is not None or not edits.was_edited or not self.x.sum().isfinite())
 
-    def _find_change(self, is_final: bool = False) -> _Change:
-        """Return what has happened to the model since the last step; see `_Edits.classify`."""
+    def find_change(self, is_final: bool = False) -> Change:
+        """Return what has happened to the model since the last step; see `Edits.classify`."""
         if self._is_stepping:
-            return _Change()
+            return Change()
         with self.locked():
             before = [*map(self._recall, range(len(self.parameters)))]
             return self._edits.classify(before, self._gathered(), REPLACEMENT_FRACTION, is_final)
 
-    def _apply(self, change: _Change, vectors: Iterable[Tensor]) -> None:
+    def _apply(self, change: Change, vectors: Iterable[Tensor]) -> None:
         """Make a change of the model in vectors like x; `read` comes last. Without `outer`, edits go with the step."""
         values = self._gathered()
         for pieces in map(self.pieces, dict.fromkeys(vectors)):  # without momentum, x_tilde is x
@@ -428,7 +428,7 @@ class ModelVectors(Vectors):
             for k in change.edited if self.outer is not None else ():
                 pieces[k].sub_(self._stepped[k]).add_(values[k])
 
-    def _reset_outer(self, change: _Change, states: dict[Any, dict[str, Any]]) -> None:
+    def reset_outer(self, change: Change, states: dict[Any, dict[str, Any]]) -> None:
         """Remove from the `state` of an outer optimiser what it has learnt about weights that are replaced."""
         if len(change.loaded) == len(self.parameters):
             states.clear()
@@ -437,12 +437,12 @@ class ModelVectors(Vectors):
                 pieces = self.pieces(value)
                 torch._foreach_zero_([pieces[k] for k in change.loaded])
 
-    def _accept(self, change: _Change) -> None:
+    def _accept(self, change: Change) -> None:
         """Follow a change of the model. No averaging may be under way if it includes a load."""
         with self.locked():
             self._apply(change, (self.x, self.x_tilde, self.read))
             if self.outer is not None:
-                self._reset_outer(change, self.outer.state)
+                self.reset_outer(change, self.outer.state)
             if len(change.loaded) == len(self.parameters):
                 self._stepped = self._given
                 self._norms = {}
@@ -457,7 +457,7 @@ class ModelVectors(Vectors):
             self._edits.loads = {}
             self._mark = self._marks()
 
-    def _preview(self, change: _Change, *copies: Tensor) -> Tensor:
+    def preview(self, change: Change, *copies: Tensor) -> Tensor:
         """Bring copies of x and x_tilde up to date with the model. Return the steps that are left for `outer`."""
         delta = self.read.clone()
         self._apply(change, (*copies, delta))

@@ -17,7 +17,7 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.optim.optimizer import register_optimizer_step_pre_hook
 
 from unlocked.errors import SettingError
-from unlocked.gossip.distributed._edits import _hook_loads
+from unlocked.gossip.distributed._edits import hook_loads
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.parameters import ModelVectors, Watch, list_optimised
 
@@ -78,7 +78,7 @@ class Steps:
         self._averaging: Averaging | None = None
         self._load_hooks: list[Any] = []
 
-    def _follow_changes(self, averaging: Averaging) -> None:
+    def follow_changes(self, averaging: Averaging) -> None:
         """From now on, bring loads and edits to the vectors before each step, so that `by_hand` is always False."""
         self._averaging = averaging
         self._known = {*map(id, self._vectors.parameters)}
@@ -86,19 +86,19 @@ class Steps:
             hook.remove()
 
         def before_load(index: int) -> None:
-            if self._vectors._count_load(index):
+            if self._vectors.count_load(index):
                 averaging.freeze()  # or the old weights would reach neighbours that have loaded the new ones
 
-        self._load_hooks = _hook_loads(self._model, self._vectors.parameters, before_load)
+        self._load_hooks = hook_loads(self._model, self._vectors.parameters, before_load)
         _hook_all_optimizers()
         _OPEN.add(self)
 
-    def _accept_change(self, is_final: bool = False) -> None:
+    def accept_change(self, is_final: bool = False) -> None:
         """Bring what was loaded or edited since the last step to the vectors."""
         if self._averaging is None:
             self._by_hand = self._vectors.is_edited()
-        elif is_final or self._vectors._needs_comparison():
-            change = self._vectors._find_change(is_final)
+        elif is_final or self._vectors.needs_comparison():
+            change = self._vectors.find_change(is_final)
             if change.loaded:
                 self._averaging.hold()
             self._vectors._accept(change)
@@ -107,7 +107,7 @@ class Steps:
         """Let the step begin with the first of the model's optimisers."""
         is_other = not (optimizer is self._hooked or self._inside or self._vectors._is_stepping)
         if is_other and not self._known.isdisjoint(map(id, list_optimised(optimizer))):
-            self._accept_change()
+            self.accept_change()
             self._vectors._is_stepping = True
 
     def make(self, make: Callable[[], Any] | None) -> Any:
@@ -139,7 +139,7 @@ class Steps:
             self._grow(parameters)
             self.watch.accept(parameters)
             if self._averaging is not None and self in _OPEN:
-                self._follow_changes(self._averaging)
+                self.follow_changes(self._averaging)
 
     def begin(self) -> None:
         """Prepare for a step, and `check` the trained parameters.
@@ -148,7 +148,7 @@ class Steps:
         `within`, and make them raise an error at their next use.
         """
         self.check()
-        self._accept_change()
+        self.accept_change()
         if not self._guarded:
             self._guarded = True
             around = [

@@ -129,7 +129,7 @@ def start_thread(task: Callable[..., object], *arguments: Any) -> threading.Thre
     return thread
 
 
-def _join_threads(seconds: float) -> None:
+def join_threads(seconds: float) -> None:
     """Wait until the threads of `start_thread` have ended, for at most so many seconds in all."""
     deadline = time.monotonic() + seconds
     for thread in threading.enumerate():

@@ -71,11 +71,11 @@ class Callback:
         self.gossip: AsyncGossip | None = None
         self.averaged = 0
 
-    def _finish(self) -> None:
+    def finish_gossip(self) -> None:
         if self.gossip is not None and not self.gossip._closing:
             with self.gossip:
                 self.averaged = self.gossip.average_(self._final_timeout)
 
-    def _close(self) -> None:
+    def close_gossip(self) -> None:
         if self.gossip is not None:
             self.gossip.close()

@@ -90,13 +90,13 @@ class GossipCallback(Callback, lightning.Callback):
         self._restored = None
 
     def on_train_end(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
-        self._finish()
+        self.finish_gossip()
 
     def on_fit_end(self, trainer: lightning.Trainer, pl_module: lightning.LightningModule) -> None:
-        self._close()
+        self.close_gossip()
 
     def on_exception(self, *_: object) -> None:
-        self._close()
+        self.close_gossip()
 
     def state_dict(self) -> dict[str, Any]:
         return {} if self.gossip is None or self.averaged else self.gossip.state_dict()

@@ -91,7 +91,7 @@ class GossipCallback(Callback, TrainerCallback):
 
     def on_train_begin(self, args: TrainingArguments, state: TrainerState, control: object, **parts: Any) -> None:
         self._check_trainer(args)
-        self._close()  # of a training that has failed
+        self.close_gossip()  # of a training that has failed
         folders = [] if args.save_strategy == "no" else [args.output_dir]
         self.gossip = start_gossip(parts["model"], parts["optimizer"], self._options, folders)
         if dist.is_initialized():
@@ -108,4 +108,4 @@ class GossipCallback(Callback, TrainerCallback):
             unfinished.replace(path)
 
     def on_train_end(self, *_: object, **__: object) -> None:
-        self._finish()
+        self.finish_gossip()

@@ -46,7 +46,7 @@ class _RuleEngine(Engine):
         """Call a method of a worker, and copy its `x` to the engine, where gradients are taken."""
         worker = self._workers[rank]
         result = getattr(worker, method)(*arguments)
-        registry._check_shape("gossip rule", self._name, worker.x, self.x.shape[1:], f"x after {method}")
+        registry.check_shape("gossip rule", self._name, worker.x, self.x.shape[1:], f"x after {method}")
         self.x[rank] = worker.x
         return result
 
@@ -83,8 +83,8 @@ class _RuleEngine(Engine):
         for name, value in state.items():
             state[name] = value.item() if isinstance(value, np.generic) else value
             right = f"its {name} must be a tensor, a number, or a list or dict of them, not a {type(value).__name__}"
-            registry._require("gossip rule", self._name, _is_plain(state[name]), right)
-        registry._check_shape("gossip rule", self._name, state.get("x"), self.x.shape[1:], "x")
+            registry.require("gossip rule", self._name, _is_plain(state[name]), right)
+        registry.check_shape("gossip rule", self._name, state.get("x"), self.x.shape[1:], "x")
         return state
 
     def state(self) -> dict[str, Any]:

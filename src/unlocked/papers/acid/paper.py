@@ -42,7 +42,7 @@ def kind_of(settings: Mapping[str, Any]) -> type[AcidRun]:
     method = settings.get("method", "acid")
     kinds = {key[2]: kind for key, kind in KINDS.items() if key[:2] == (study, engine)}
     if (study, engine) == ("training", "virtual"):
-        kinds |= {name: runs._RuleRun for name in RULES if name not in kinds}
+        kinds |= {name: runs.RuleRun for name in RULES if name not in kinds}
     return kinds[choose("method", method, kinds)]
 
 
@@ -92,7 +92,7 @@ def by_network() -> dict[str, Any]:
 class AcidScale(PaperScale):
     """A scale's settings for the figures and tables of this paper."""
 
-    _tabulates_other_runs: ClassVar[bool] = True
+    tabulates_other_runs: ClassVar[bool] = True
     regimes: dict[str, Any] = setting(
         None,
         "named training setups (groups of run settings) for figures, tables and claims; default: one per network "

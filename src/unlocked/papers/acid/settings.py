@@ -75,7 +75,7 @@ class PartitionedData(Data):
 class Network(Model):
     """The network, of which every worker has a copy."""
 
-    name: str = setting("resnet18", "the network", names=lambda: networks._list_networks(in_blocks=False))
+    name: str = setting("resnet18", "the network", names=lambda: networks.list_networks(in_blocks=False))
 
 
 @dataclass(frozen=True)
@@ -353,7 +353,7 @@ class Acid(Momentum, Baseline):
 
 
 @dataclass(frozen=True)
-class _RuleRun(Baseline):
+class RuleRun(Baseline):
     """Gossip by a registered rule in virtual time."""
 
     trainer: ClassVar[str] = "unlocked.papers.acid._rules._RuleTraining"

@@ -12,7 +12,7 @@ from typing import ClassVar
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, targets
 from unlocked.forward_gradient.guesses import DISTRIBUTIONS
-from unlocked.forward_gradient.method import _CUTOFFS, MODES, SPACES, Method
+from unlocked.forward_gradient.method import CUTOFFS, MODES, SPACES, Method
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (
     MOST,
@@ -58,7 +58,7 @@ class BlockNet(Model):
     name: str = setting(
         "resnet18_8",
         "the network; its name ends with the number of blocks",
-        names=lambda: networks._list_networks(in_blocks=True),
+        names=lambda: networks.list_networks(in_blocks=True),
     )
     init: str = setting(
         "default",
@@ -347,7 +347,7 @@ class Projected(Trained):
     span_cutoff: str = setting(
         "rounding",
         "the span loses only rounding errors, or also its weak directions, as in the released code",
-        names=_CUTOFFS,
+        names=CUTOFFS,
         later=True,
     )
 

@@ -68,7 +68,7 @@ def there(name: str, root: str) -> Description:
     return about
 
 
-def _needs_fetching_by_hand(name: str, root: str) -> bool:
+def needs_fetching_by_hand(name: str, root: str) -> bool:
     """Return whether a data set is neither below `root` nor one that `load` downloads."""
     if name not in ("tiny_imagenet", "imagenet32", "imagenet"):
         return False

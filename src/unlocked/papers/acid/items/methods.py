@@ -21,7 +21,7 @@ NAMES = {"allreduce": "all-reduce", "baseline": "async. baseline", "acid": "A²C
 COLORS = {"allreduce": style.BLACK, "baseline": style.BLUE, "acid": style.RED}
 WIDTHS: dict[str, dict[str, Any]] = {  # line styles with which overlapping curves stay visible
     "allreduce": {"linestyle": (0, (3, 1)), "zorder": 3},
-    "baseline": {"linewidth": 2.6, "alpha": 0.45},
+    "baseline": {"linewidth": 1.1, "linestyle": (0, (1, 1)), "zorder": 4},
     "acid": {"linewidth": 1.0, "zorder": 3},
 }
 PARTITION_NAMES = {"iid": "iid", "dirichlet": "Dirichlet", "label_sorted": "label-sorted"}
@@ -59,8 +59,8 @@ def at_rate(method: str, rate: float) -> dict[str, Any]:
 def by_workers(workers: Sequence[int]) -> Callable[[str, int], dict[str, Any]]:
     """Return a function from (method, number of workers) to the label and style of a curve.
 
-    Larger numbers have darker shades. If there are several, many curves overlap: the baseline's are then wide and drawn
-    first, so that they stay visible under the others.
+    Larger numbers have darker shades. If there are several, many curves overlap: the baseline's are then dotted and
+    on top, so that all stay visible.
     """
     colors = {method: dict(zip(workers, shades(method, len(workers)), strict=True)) for method in NAMES}
     return lambda method, n: {

@@ -45,7 +45,7 @@ def _draw_by_rate(ax: Axes, numbers: pd.DataFrame, metric: str) -> None:
 def _draw_by_workers(ax: Axes, numbers: pd.DataFrame) -> None:
     """Draw the training loss for each method and number of workers."""
     look = by_workers(sorted(numbers["workers"].unique()))
-    several = numbers["method"].nunique() > 1  # then the baseline is wide and pale, to stay visible below A²CiD²
+    several = numbers["method"].nunique() > 1  # then curves overlap, and bands would hide them
 
     def choose_look(method: str, workers: int) -> dict[str, Any]:
         own = look(method, workers)

@@ -1,6 +1,7 @@
 """Draws the paper's own figures, 2 to 9, and our agreement with its tables. Figure 1 is in `schematic`.
 
-Blocks are counted from 0 here, as in the paper.
+Blocks are counted from 0 here, as in the paper. Runs of the paper's size are drawn on top of the published curves, and
+others beside them.
 """
 
 from __future__ import annotations
@@ -8,8 +9,6 @@ from __future__ import annotations
 from typing import Any
 
 import pandas as pd
-from matplotlib.lines import Line2D
-from matplotlib.ticker import MaxNLocator
 
 from unlocked.forward_gradient.method import Method
 from unlocked.items import style
@@ -18,6 +17,8 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.table import Row
+from unlocked.papers.forward_gradient import _curves
+from unlocked.papers.forward_gradient.items import _overlay
 from unlocked.papers.forward_gradient.items.tables import SPACES, by_method
 from unlocked.vision.networks import NETWORKS
 
@@ -26,30 +27,58 @@ LOSSES = {"train_loss": "training loss", "test_loss": "test loss"}
 AUXILIARY_COLOURS = {"cnn": style.BLUE, "mlp": style.ORANGE, "linear": style.GREEN}
 
 
-def _look(target: str, guess: str, space: Any) -> dict[str, Any]:
-    """Return the options of a method's line: its guess has a colour, and lines of the activities are dashed."""
-    method = Method(target, guess)
-    if not method.is_projected:
-        return {"label": method.label, "color": method.colour, "linewidth": 1.1}
-    is_local = target == "local"
-    return {
-        "label": f"{method.label}{', local target' * is_local}, {SPACES[space]}",
-        "color": style.ORANGE if is_local else method.colour,
-        "linestyle": "--" if space == "activity" else "-",
-        "linewidth": 1.1,
-    }
+def _has_papers_size(context: Context) -> bool:
+    return all(map(_curves.has_papers_size, context.frames.runs.to_dict("records")))
 
 
-def _draw_losses(numbers: pd.DataFrame, along: str, label: str, **marks: Any) -> tuple[Canvas, Any]:
-    """Draw the training and the test loss of every method side by side, against the column `along`."""
-    figure, axes = style.new(1, 2, height=2.3, sharey=True)
-    panels = [(ax, loss, along) for ax, loss in zip(axes, LOSSES, strict=True)]
-    style.draw_curves(numbers, panels, METHOD, lambda *method: _look(*method) | marks)
+def _select_published(context: Context) -> pd.DataFrame:
+    points = _curves.read_published()
+    return points[points["item"] == context.name.removeprefix("forward_gradient_")]
+
+
+def _add_legend(figure: Canvas, is_overlaid: bool, columns: int) -> None:
+    keys = {"training": _overlay.LINE, "test": _overlay.TEST}
+    if is_overlaid:
+        published = _overlay.POINTS | _overlay.UNDER
+        keys |= {"published": published, "published test": _overlay.TEST | published | {"marker": "s"}}
+    _overlay.add_legend(figure, keys, columns)
+
+
+def _draw_losses(numbers: pd.DataFrame, context: Context, along: str, label: str, **marks: Any) -> Canvas:
+    """Draw training and test losses against the column `along`: a panel for each space, and the paper's panel."""
+
+    def look(target: str, guess: str, _space: Any) -> dict[str, Any]:
+        method = Method(target, guess)
+        if method.is_projected and target == "local":
+            return {"label": f"{method.label}, local target", "color": style.ORANGE, **marks}
+        return {"label": method.label, "color": method.colour, **marks}
+
+    published = _select_published(context)
+    is_overlaid = _has_papers_size(context)
+    is_start = is_overlaid and along == "epoch"
+    figure, axes = style.new(1, 3, height=2.3)
+    axes[1].sharey(axes[0])
+    for ax, space in zip(axes, ("activity", "weight"), strict=False):
+        ours = numbers[numbers["space"].isna() | (numbers["space"] == space)]
+        theirs = published[published["space"].isna() | (published["space"] == space) | (published["assumed"] != "")]
+        if is_overlaid and space == "activity":
+            _overlay.draw_ours(axes[2], ours, list(LOSSES), along, METHOD, look)
+        if is_start:
+            ours, theirs = (rows[~(rows["step"] > _overlay.find_stretch(numbers))] for rows in (ours, theirs))
+        x = "step" if is_start else along
+        _overlay.draw_ours(ax, ours, list(LOSSES), x, METHOD, look)
+        if is_overlaid:
+            _overlay.draw_published(ax, theirs, x, METHOD, look, is_under=True)
+        _overlay.label_axis(ax, x)
+    _overlay.draw_published(axes[2], published, along, METHOD, look, is_under=is_overlaid)
+    _overlay.label_axis(axes[2], along)
+    for ax in axes[2:] if is_start else axes:
+        ax.set_ylim(bottom=0)
     axes[0].set_ylabel(label)
-    axes[0].set_ylim(bottom=0)
-    style.panel(axes, list(LOSSES.values()))
-    style.shared_legend(figure, 4)
-    return figure, axes
+    titles = [f"{'the start' if is_start else 'ours'}, {SPACES[space]}" for space in ("activity", "weight")]
+    style.panel(axes, [*titles, "the paper's panel" if is_overlaid else "published, at the paper's setting"])
+    _add_legend(figure, is_overlaid, 4)
+    return figure
 
 
 def _final_local_losses(context: Context) -> pd.DataFrame:
@@ -68,35 +97,29 @@ def _final_local_losses(context: Context) -> pd.DataFrame:
 
 
 @drawn_from(_final_local_losses)
-def losses_by_block(numbers: pd.DataFrame, _: Context) -> Canvas:
+def losses_by_block(numbers: pd.DataFrame, context: Context) -> Canvas:
     """Figures 2 and 7."""
-    figure, axes = _draw_losses(numbers, "block", "loss of the auxiliary net (nats)", marker="o", markersize=2.4)
-    for ax in axes:
-        ax.set(xlabel="block", xticks=sorted(numbers["block"].dropna().unique()))
-    return figure
+    return _draw_losses(numbers, context, "block", "loss of the auxiliary net (nats)", marker="o", markersize=2.4)
 
 
 def _losses(context: Context) -> pd.DataFrame:
-    return by_method(context.frames).curves(list(LOSSES), METHOD)
+    frames = _curves.smooth_frames(context.frames) if _has_papers_size(context) else context.frames
+    return by_method(frames).curves(list(LOSSES), METHOD)
 
 
 @drawn_from(_losses)
-def losses_over_epochs(numbers: pd.DataFrame, _: Context) -> Canvas:
+def losses_over_epochs(numbers: pd.DataFrame, context: Context) -> Canvas:
     """Figures 3 and 6."""
-    figure, axes = _draw_losses(numbers, "epoch", "cross-entropy (nats)")
-    for ax in axes:
-        ax.set_xlabel("epochs")
-        ax.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 5, 10]))
-    return figure
+    return _draw_losses(numbers, context, "epoch", "cross-entropy (nats)")
 
 
 def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
     """Return the local losses and the cosine over the training, for the first, the middle and the last local block."""
     frames = context.frames
     history = context.frames.history
-    if frames.values("space") == [
-        "weight"
-    ]:  # the mean over a block's tensors replaces the cosine of all of them joined
+    if _has_papers_size(context):
+        history = _curves.smooth_frames(frames).history
+    elif frames.values("space") == ["weight"]:  # the mean over a block's tensors replaces the cosine of all joined
         tensors = history[history["metric"].str.startswith("cosine/")]
         means = tensors.groupby(["run", "step", "epoch", "index"], as_index=False)["value"].mean()
         history = pd.concat([history[history["metric"] != "cosine"], means.assign(metric="cosine")])
@@ -110,29 +133,41 @@ def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
 
 
 @drawn_from(_local_losses_and_cosines)
-def local_guesses(numbers: pd.DataFrame, _: Context) -> Canvas:
-    """Figures 4, 5, 8 and 9."""
-    figure, axes = style.new(2, 3, height=3.5, sharex=True, sharey="row")
+def local_guesses(numbers: pd.DataFrame, context: Context) -> Canvas:
+    """Figures 4, 5, 8 and 9: two rows of ours, or of the start of the training, above the paper's two rows."""
 
     def look(auxiliary: str) -> dict[str, Any]:
-        return {"label": auxiliary, "color": AUXILIARY_COLOURS.get(auxiliary, style.PURPLE), "linewidth": 1.1}
+        return {"label": auxiliary, "color": AUXILIARY_COLOURS.get(auxiliary, style.PURPLE)}
 
-    for block, (top, bottom) in zip(sorted(numbers["block"].dropna().unique()), axes.T, strict=False):
-        own = numbers[(numbers["block"] == block) | numbers["block"].isna()]
-        style.draw_curves(own, [(top, "block_train_loss", "epoch"), (bottom, "cosine", "epoch")], ["auxiliary"], look)
-        for auxiliary, curve in own[own["metric"] == "block_test_loss"].groupby("auxiliary"):
-            style.curve(top, curve["epoch"], curve, look(auxiliary) | {"label": "_test", "linestyle": ":"})
-        top.set_title(f"block {block:.0f}")
-        bottom.axhline(0, color="0.6", linewidth=0.6)
-        bottom.set_xlabel("epochs")
-        bottom.xaxis.set_major_locator(MaxNLocator(5, steps=[1, 2, 5, 10]))
-    axes[0, 0].set_ylabel("local loss (nats)")
+    published = _select_published(context)
+    is_overlaid = _has_papers_size(context)
+    along, upper, lower = ("step", "the start", "all epochs") if is_overlaid else ("epoch", "ours", "published")
+    figure, axes = style.new(4, 3, height=6.2)
+    blocks = sorted({*numbers["block"].dropna()} or {*published["block"]})
+    for block, column in zip(blocks, axes.T, strict=False):
+        for row, metrics in enumerate((["block_train_loss", "block_test_loss"], ["cosine"])):
+            ours = numbers[(numbers["block"] == block) | numbers["block"].isna()]
+            theirs = published[(published["block"] == block) & published["metric"].isin(metrics)]
+            _overlay.draw_published(column[row + 2], theirs, "epoch", ["auxiliary"], look, is_under=is_overlaid)
+            if is_overlaid:
+                _overlay.draw_ours(column[row + 2], ours, metrics, "epoch", ["auxiliary"], look)
+                ours, theirs = (rows[~(rows["step"] > _overlay.find_stretch(numbers))] for rows in (ours, theirs))
+                _overlay.draw_published(column[row], theirs, along, ["auxiliary"], look, is_under=True)
+            _overlay.draw_ours(column[row], ours, metrics, along, ["auxiliary"], look)
+        for top, bottom, title, x in ((*column[:2], upper, along), (*column[2:], lower, "epoch")):
+            top.set_title(f"{title}, block {block:.0f}")
+            top.sharex(bottom)
+            top.tick_params(labelbottom=False)
+            bottom.autoscale(axis="x")
+            bottom.axhline(0, color="0.6", linewidth=0.6)
+            _overlay.label_axis(bottom, x)
     highest = numbers.loc[numbers["metric"] == "block_train_loss", "high"].max()
-    axes[0, 0].set_ylim(0, min(axes[0, 0].get_ylim()[1], 1.3 * highest))  # a spike of a test loss would flatten all
-    axes[1, 0].set_ylabel("cosine of guess and target")
-    handles, labels = axes[0, 0].get_legend_handles_labels()
-    handles += [Line2D([], [], color="0.3", linewidth=1.1, linestyle=line) for line in ("-", ":")]
-    style.legend_below(figure, handles, [*labels, *LOSSES.values()], len(handles))
+    for ours_ax, published_ax in zip(axes[0], axes[2], strict=True):  # a spike of a test loss would flatten all
+        ours_ax.set_ylim(None if is_overlaid else 0, min(ours_ax.get_ylim()[1], 1.3 * highest))
+        published_ax.set_ylim(0, 2.6)
+    for ax, label in zip(axes[:, 0], 2 * ["local loss (nats)", "cosine of guess and target"], strict=True):
+        ax.set_ylabel(label)
+    _add_legend(figure, is_overlaid, 4 if is_overlaid else 6)
     return figure
 
 

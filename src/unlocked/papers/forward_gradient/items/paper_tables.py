@@ -37,7 +37,9 @@ def table_1(_: Context) -> Table:
 
 
 def _data(cell: Row) -> str:
-    return DATASETS[cell["data.name"]].title
+    theirs = DATASETS[cell["data.name"]].title
+    ours = cell["our_data"]
+    return theirs if pd.isna(ours) or ours == cell["data.name"] else f"{DATASETS[ours].title} (paper: {theirs})"
 
 
 def _blocks(cell: Row) -> str:

@@ -1,0 +1,68 @@
+"""Draws single runs on the published curves: the picture of the check and of the README."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import pandas as pd
+from matplotlib.colors import to_hex
+
+from unlocked.forward_gradient.method import Method
+from unlocked.items import style
+from unlocked.items.frames import Frames
+from unlocked.items.output import Canvas
+from unlocked.papers.forward_gradient._curves import EPOCH, QUANTITIES, select_published, smooth_history
+from unlocked.papers.forward_gradient.items import _overlay
+from unlocked.papers.forward_gradient.items.tables import SPACES
+from unlocked.vision.networks import NETWORKS
+
+METRICS = ("train_loss", "block_train_loss", "cosine")
+_SPARE = (style.ORANGE, style.PURPLE, style.SKY, *style.sequence(24)[::-1])  # for methods that share a guess
+
+
+def name_method(settings: Mapping[str, Any]) -> str:
+    """Return e.g. `local guess, cnn, activities, 8 blocks`."""
+    parts = [Method(settings["target"], settings["guess"]).label, settings.get("auxiliary")]
+    parts += [SPACES.get(settings.get("space", "")), f"{NETWORKS[settings['model.name']].blocks} blocks"]
+    return ", ".join(part for part in parts if isinstance(part, str))
+
+
+def list_points(frames: Frames) -> pd.DataFrame:
+    """Return our values and the published ones up to the end of the epoch; of local curves, the last block's."""
+    colours: dict[str, Any] = {}
+    parts = []
+    last = EPOCH * -(-frames.history["step"].max() // EPOCH)
+    for name, settings in frames.runs.to_dict("index").items():
+        label = name_method(settings)
+        wanted = (Method(settings["target"], settings["guess"]).colour, *_SPARE)
+        colours.setdefault(label, next(colour for colour in map(to_hex, wanted) if colour not in colours.values()))
+        theirs = select_published(settings)
+        is_shown = theirs["metric"].isin(METRICS) & theirs["block"].isin([-1, theirs["block"].max()])
+        theirs = theirs.loc[is_shown & (theirs["step"] <= last), ["metric", "block", "step", "published"]]
+        ours = smooth_history(frames.history[frames.history["run"] == name], settings.get("space"))
+        ours = ours.merge(theirs[["metric", "block"]].drop_duplicates())
+        parts.append(ours.merge(theirs, how="outer").assign(run=name, label=label, colour=colours[label]))
+    return pd.concat(parts, ignore_index=True).round(5)
+
+
+def draw_first_steps(points: pd.DataFrame) -> Canvas:
+    """Draw the result of `list_points`, with a panel for each quantity."""
+    metrics = [metric for metric in METRICS if metric in {*points["metric"]}]
+    width = style.PAGE if len(metrics) > 1 else style.COLUMN
+    figure, (axes,) = style.new(1, len(metrics), width=width, height=2.2, squeeze=False)
+    for ax, metric in zip(axes, metrics, strict=True):
+        for (label, colour), rows in points[points["metric"] == metric].groupby(["label", "colour"], sort=False):
+            theirs = rows.dropna(subset="published").drop_duplicates("step")
+            ax.plot(theirs["step"], theirs["published"], color=colour, **_overlay.UNDER | _overlay.POINTS)
+            for _, ours in rows.dropna(subset="ours").groupby("run"):
+                ax.plot(ours["step"], ours["ours"], color=colour, label=label, **style.UNFINISHED)
+        ax.set_xlim(left=0)
+        ax.set_ylabel("cosine of guess and target" if metric == "cosine" else f"{QUANTITIES[metric]} (nats)")
+        _overlay.label_axis(ax, "step")
+    style.panel(
+        axes, ["the whole net" if metric == "train_loss" else "the last block with a guess" for metric in metrics]
+    )
+    keys = {"published": _overlay.UNDER | _overlay.POINTS, "ours, a line for each seed": {"linewidth": 0.8}}
+    _overlay.add_legend(figure, keys, len(metrics))
+    return figure

@@ -1,0 +1,95 @@
+"""Compares runs of forward gradients with the published curves: during the training, and afterwards."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pandas as pd
+
+from unlocked.papers.forward_gradient import _curves, _distances
+from unlocked.papers.forward_gradient._distances import AGREES, DIFFERS, NOT_JUDGED, TOLERANCE
+from unlocked.papers.run import Run
+from unlocked.planning import _shipped
+from unlocked.settings import flatten
+from unlocked.store import archive
+from unlocked.store._unfinished import BESIDE
+from unlocked.store.record import Record, to_frames
+
+FIGURES = tuple(f"forward_gradient_figure_{number}" for number in (3, 4, 5, 6, 8, 9))  # those over the training
+
+
+def is_published(run: Run, items: Iterable[str]) -> bool:
+    """Return whether the paper plots a run's curves, given the items that read it."""
+    settings = flatten(run.identity())
+    is_plotted = any(name in FIGURES for name in items) and _curves.has_papers_size(settings)
+    return is_plotted and not _curves.select_published(settings).empty
+
+
+@functools.cache
+def load_shipped() -> list[Record]:
+    """Return the shipped runs whose curves the paper plots."""
+    table = _shipped.PARTIAL / "paper" / _shipped.TABLE
+    if not table.is_file():
+        return []
+    readers = pd.read_csv(table, index_col="run")["items"].fillna("").str.split()
+    packed = {one.run_id: one for pack in _shipped.list_packs(table) for one in archive.read_as_trained(pack, Path())}
+    return [packed[name] for name, items in readers.items() if is_published(packed[name].run, items)]
+
+
+@functools.cache
+def measure_shipped_seeds() -> dict[tuple[str, int], float]:
+    return _distances.measure_seeds(to_frames(load_shipped()))
+
+
+def pair_points(history: pd.DataFrame, run: Run) -> pd.DataFrame:
+    """Return the points of a history beside those that are published for a run."""
+    return _distances.pair_points(history, flatten(run.identity()), measure_shipped_seeds())
+
+
+def format_points(points: pd.DataFrame) -> str:
+    """Return e.g. `training loss 2.109 (2.135); cosine, block 0: 0.0001 (0.0001), block 3: 0.0012 (0.0011)`."""
+    parts = []
+    for metric, rows in points.groupby("metric", sort=False):
+        digits = 4 if metric == "cosine" else 3
+        pairs = [
+            (f", block {row.block}:" if row.block >= 0 else "") + f" {row.ours:.{digits}f} ({row.published:.{digits}f})"
+            for row in rows.itertuples()
+        ]
+        parts.append(_curves.QUANTITIES[metric] + "".join(pairs))
+    return "; ".join(parts)
+
+
+def state_verdict(distances: pd.DataFrame) -> str:
+    """Return what a run's distances say, as the end of a sentence about the run."""
+    verdict = _distances.judge_run(distances)
+    if verdict == NOT_JUDGED:
+        return "is not judged: it has reached no published point for which seeds are shipped"
+    steps = f"in its first {distances.loc[distances['verdict'] != NOT_JUDGED, 'step'].max()} steps"
+    if verdict == AGREES:
+        return f"agrees with the published curves {steps}"
+    missed = ", ".join(distances.loc[distances["verdict"] == DIFFERS, "metric"].map(_curves.QUANTITIES))
+    return f"differs from the published curves {steps}, by over {TOLERANCE} times the distance between seeds: {missed}"
+
+
+@dataclass
+class Commentary:
+    """Lines for a training's log: on every published point of the first epoch, and then once an epoch."""
+
+    run: Run
+    told: int = 0  # the last step that has had its line
+
+    def list_lines(self, rows: Sequence[Mapping[str, Any]], is_evaluated: bool) -> list[str]:
+        step = rows[-1]["step"] if rows else 0
+        if not step or not (is_evaluated or step < _curves.EPOCH):
+            return []
+        points = pair_points(pd.DataFrame(rows), self.run)
+        latest = points[points["step"] > self.told].drop_duplicates("curve", keep="last")
+        lines = [f"{BESIDE} step {step}: {format_points(part)}" for step, part in latest.groupby("step")]
+        self.told = step
+        if is_evaluated and latest["seeds"].notna().any():
+            lines.append(f"{BESIDE} it {state_verdict(_distances.measure_distances(points))}")
+        return lines
