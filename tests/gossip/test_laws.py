@@ -32,6 +32,7 @@ class Script:
 
     def __init__(self, seed, **options):
         self.draws = random.Random(seed)
+        self.refreshes = itertools.cycle([False])
         self.options = options
         self.start()
 
@@ -52,6 +53,8 @@ class Script:
         return torch.tensor([self.draws.gauss(0, size) for _ in range(23)], dtype=torch.float64)
 
     def descend(self, gradient):
+        if next(self.refreshes):
+            self.gossip.refresh_()
         for p, part in zip(self.model.parameters(), self.split(gradient).values(), strict=True):
             p.grad = part
         for optimizer in self.optimizers:
@@ -193,6 +196,7 @@ def act_together(_rank, seed):
         options = dict(zip(choices, values, strict=True))
         with mock.patch.object(Memory, "opened", (lambda *_: None) if options["compression"] else Memory.opened):
             script = Together(100 * seed + number, graph="path", rate=4.0, **options)
+            script.refreshes = itertools.cycle([False, True])
             actions = ["step", "load", "swap_and_back", "swap_at_rest", "average"] * 2 + ["save_and_resume"]
             for action in script.draws.sample(actions, len(actions)):
                 getattr(script, action)()
@@ -217,6 +221,33 @@ def test_clipping_at_every_step_keeps_the_averagings(how):
         script.write(clipped := script.weights.clamp(-0.1, 0.1), how)
         script.descend(zero)
     assert_close(script.weights, clipped + 0.01)
+    script.gossip.close()
+
+
+@pytest.mark.usefixtures("alone")
+@pytest.mark.parametrize("outer", [None, nesterov])
+def test_refresh_shows_an_averaging_and_counts_it_once(outer):
+    script = Script(0, outer=outer)
+    zero = script.noise(0.0)
+    before = script.weights
+    script.gossip._vectors.average(zero, zero + 0.02)
+    script.gossip.refresh_()
+    assert_close(script.weights, before + 0.01)
+    script.descend(zero)
+    assert_close(script.weights, before + 0.01)
+    script.gossip.close()
+
+
+@pytest.mark.usefixtures("alone")
+@pytest.mark.parametrize("how", ["load_state_dict", "copy_", ".data", "a step that is held back"])
+def test_refresh_overwrites_no_change(how):
+    script = Script(0, every=2)
+    shift = script.noise(1e-3)
+    script.descend(shift) if "step" in how else script.write(script.weights + shift, how)
+    before = script.weights
+    script.gossip._vectors.average(shift, shift + 0.02)
+    script.gossip.refresh_()
+    assert torch.equal(script.weights, before)
     script.gossip.close()
 
 

@@ -216,6 +216,17 @@ class AsyncGossip:
         """
         return self._steps.make(step_fn)
 
+    def refresh_(self) -> None:
+        """Give the model the averagings since the last step. Call it between loading a batch and the forward pass.
+
+        It waits for no neighbour. It does nothing while the model holds a change that gossip has not taken up: a load,
+        an edit, or steps that `every` has held back.
+        """
+        if self._within is not None:
+            raise SettingError("within", "given", "must be left out for refresh_(), which changes one rank's model")
+        self._steps.check()
+        self._vectors.refresh_model()
+
     def _grow(self, parameters: list[Tensor]) -> None:
         """Average these parameters from now on, with the neighbours that train the same ones."""
         vectors = self._vectors

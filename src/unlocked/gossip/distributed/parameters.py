@@ -478,12 +478,27 @@ class ModelVectors(Vectors):
     def copy_to_model(self) -> None:
         """Copy `read`, the x of the last step, to the model."""
         if not self._written:
-            values = self._values()
-            copy_all(values, self._given, self._alike)
-            for k in self._narrow:
-                self._given[k].copy_(values[k])
+            self._write_model()
         self._end_step(self._given)
         self._written = False
+
+    def _write_model(self) -> None:
+        values = self._values()
+        copy_all(values, self._given, self._alike)
+        for k in self._narrow:
+            self._given[k].copy_(values[k])
+
+    def refresh_model(self) -> None:
+        """Copy x to the model if averagings have moved it, unless the model holds anything that x does not have yet."""
+        with self.locked():
+            is_ahead = self._is_stepping or self._stepped is not self._given or self._edits.loads
+            if self._shown == self.moves or is_ahead or self.has_moved():
+                return
+            writes = self._marks() - self._mark
+            self.read.copy_(self.x)
+            self._write_model()
+            self._mark = self._marks() - writes
+            self._shown = self.moves
 
     def _pull(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:
         """Average a part, unless it is not finite: then both workers skip it, so that nan does not spread."""
