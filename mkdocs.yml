@@ -21,7 +21,7 @@ validation:
   links: { not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn }
 nav:
   - index.md
-  - Results: [gallery.md, results.md, verdicts.md, costs.md, differences.md, artifact.md]
+  - Results: [check.md, gallery.md, results.md, verdicts.md, costs.md, differences.md, artifact.md]
   - Use: [install.md, cells.md, long_runs.md, own_method.md, data.md, cluster.md, tracking.md]
   - Methods: [async_gossip.md, forward_gradient.md, stages.md]
   - Reference: [api.md, commands.md, design.md, settings.md]

@@ -85,12 +85,13 @@ def check_workflow(words: list[str], plan: Plan) -> None:
     rules = set(re.findall(r"^rule (\w+)", WORKFLOW, re.MULTILINE))
     known = {"x", "test", "-n", "--version", *rules, *plan.items, *(item.paper for item in plan.items.values())}
     options = ("--profile", "--cores", "--snakefile", "--set-resources", "-m", "--forcerun", "--sdm")  # take one value
+    preset = {"scale": "paper"} if "check" in words else {}
     while words:
         word, *words = words
         if word == "--config":
             pairs = (pair.split("=", 1) for pair in words)
             values = {key: json.loads(text) if re.fullmatch(r"\d+(\.\d+)?", text) else text for key, text in pairs}
-            check_settings(**{key: value for key, value in values.items() if key != "key"})
+            check_settings(**preset | {key: value for key, value in values.items() if key != "key"})
             return
         if word in options:
             words = words[1:]
@@ -160,6 +161,7 @@ def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path
     subprocess.run([sys.executable, "-c", stamp], cwd=clone, check=True)
     more = {
         "python3 reproduce.py": " -n" * (main_job == "dry"),
+        "python3 reproduce.py check": " -n",  # it would download CIFAR-10
         "python3 reproduce.py test": " -n 0 tests/test_docs.py::test_versions_agree",
         "pip install .": " --no-deps --no-build-isolation --no-index --target installed",
     }

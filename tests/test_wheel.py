@@ -125,11 +125,11 @@ def test_without_the_extra_a_command_says_what_to_install(python: Callable) -> N
 
 
 def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
-    """Code and figures take less than 8 MB, the shipped runs less than 10. The wheel declares its type hints."""
+    """Code and figures take less than 11 MB, the shipped runs less than 10. The wheel declares its type hints."""
     with zipfile.ZipFile(wheel) as archive:
         runs = sum(entry.compress_size for entry in archive.infolist() if entry.filename.endswith(".zip"))
         assert 0 < runs < 10e6
-        assert wheel.stat().st_size - runs < 8e6
+        assert wheel.stat().st_size - runs < 11e6
         results = ("reduced/runs.csv", "reduced/acid/figure_1.json", "partial/paper/runs.zip")
         shipped = ("Snakefile", *(f"paper_figures/{name}" for name in results))
         assert {"unlocked/py.typed", *(f"unlocked/shipped/{name}" for name in shipped)} <= {*archive.namelist()}

@@ -181,7 +181,6 @@ forward_gradient:
     - { when: { auxiliary: predsim }, use: *final }
     - { when: { span: true }, use: *final }
     - { when: { distribution: rademacher }, use: *final }
-    - { when: { probes: cnn }, use: *final }
     - { when: { model.name: resnet18_16, target: local }, use: *final }
     - { when: { auxiliary: [cnn, mlp], target: local, guess: random }, use: *final }
     - { when: { auxiliary: [cnn, mlp], guess: fixed_ntk }, use: *final }

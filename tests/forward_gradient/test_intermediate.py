@@ -9,6 +9,7 @@ from torch import nn
 from torch.nn.functional import cross_entropy
 
 from forward_gradient.conftest import SPACES, assert_as_reference, assert_same, dense_net, registered, small_net
+from unlocked import registry
 from unlocked.forward_gradient import Guess, Method, Target, guesses, targets
 from unlocked.forward_gradient.memory import peak_bytes
 
@@ -75,7 +76,7 @@ def test_a_target_of_ones_own_may_use_all_three_losses():
 
 
 def test_a_target_of_ones_own_may_have_this_name():
-    with mock.patch.dict(targets.TARGETS):
+    with mock.patch.dict(targets.TARGETS), mock.patch.dict(registry.ORIGINS):
         targets.register(Target("intermediate", "mine", "#000000", function=lambda _, own: own, uses_heads=True))
         found = deep_net().estimate("intermediate", "local").gradients
     assert_same(found, deep_net().estimate("local", "local").gradients)

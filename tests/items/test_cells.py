@@ -173,7 +173,7 @@ def test_published_values_do_not_pass_for_ours():
     plan = Plan("quick", ["seeds=[0,1]", "forward_gradient.thinning=[{when: {guess: ntk}}]"], only=[name])
     table = draw_item(plan.item(name), context_with(plan, name, lambda run: 0.5 + run.seed / 10))
     cells = pd.DataFrame(table.rows, columns=table.columns).set_index(table.columns[0])
-    columns = [f"CIFAR-10, weights, {whose}" for whose in ("ours", "published")]
+    columns = [f"scikit-learn digits (paper: CIFAR-10), weights, {whose}" for whose in ("ours", "published")]
     assert cells.loc["local guess, cnn", columns].tolist() == ["55.0 ± 7.1", "92.0 ± 0.3"]
     assert cells.loc["NTK guess, mlp", columns].tolist() == ["not run", "63.1 ± 1.1"]
     assert "*92.0 ± 0.3*" in table.markdown()
@@ -183,7 +183,7 @@ def test_published_values_do_not_pass_for_ours():
     assert "Published: Table 3 of Fournier et al." in table.notes[-1]
     own = {
         "row": "NTK guess, mlp",
-        "column": columns[0],
+        "column": "CIFAR-10, weights, ours",  # as earlier releases printed it
         "value": "1",
         "deviation": "",
         "source": "S",

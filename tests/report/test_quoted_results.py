@@ -89,11 +89,10 @@ def test_one_mean_everywhere(sources, page, label, name, row, column):
     (cells,) = (cells for cells in table.rows if cells[0] == row)
     mean = cells[table.columns.index(column)]
     assert re.fullmatch(r"\d+\.\d ± \d\.\d", mean)
-    if item.config.label:  # README and gallery quote the papers' own tables
-        assert f"\n|{label}|{mean}|" in README
+    if item.config.label:  # the gallery quotes the papers' own tables
         assert re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
-    before = 2 if item.paper == "acid" else 0  # the columns of 16 workers, or of two smaller learning rates
-    assert re.search(rf"\n\|{label}\|([^|]*\|){{{before}}}{mean}\|", read_page("results.md"))
+        before = 2 if item.paper == "acid" else 0  # the columns of 16 workers
+        assert re.search(rf"\n\|{label}\|([^|]*\|){{{before}}}{mean}\|", read_page("results.md"))
     assert re.search(
         rf'<th scope="row">{row}</th>.*>{mean}<', page.partition(f'id="{name}"')[2].partition("</table>")[0]
     )
@@ -116,13 +115,12 @@ def test_one_verdict_everywhere(sources, page, verdicts):
 def test_the_readme_calls_reproduced_what_is_supported(verdicts):
     theirs = verdicts[verdicts["kind"] == "published"]
     assert {*theirs.index} == {*docs_blocks.TOPICS}
-    for words, refusals in (("Reproduced", ["supported"]), ("Not reproduced", ["not supported", "no difference"])):
-        said = " ".join(re.findall(rf"\*\*{words}:\*\* (.*)", README))
-        named = {name for name, topic in docs_blocks.TOPICS.items() if topic in said}
+    for words, refusals in (("reproduced", ["supported"]), ("**not reproduced", ["not supported", "no difference"])):
+        named = {name for name, topic in docs_blocks.TOPICS.items() if f"|{topic}|{words}" in README}
         assert named == {*theirs.index[theirs["claim_verdict"].isin(refusals)]} - {"A5", "A13", "A14"}  # untrained
 
 
-def test_the_readme_has_no_mean_of_fewer_than_three_seeds(sources):
+def test_the_headline_has_no_mean_of_fewer_than_three_seeds(sources):
     found = [*headline.compare_short(sources).values(), *(one for _, one in headline.compare_forward(sources))]
     found += headline.compare_acid(sources, 64).values()
     third = [run.id for one in found for run in one.runs if run.seed == 2]
@@ -143,7 +141,7 @@ def test_a_changed_result_is_found(sources, tmp_path):
     (tmp_path / "photographs" / "runs.csv").unlink()
     runs.to_csv(tmp_path / "photographs" / "runs.csv")
     stale = docs.list_stale(replace(sources, figures=tmp_path))
-    assert [path.name for path in stale] == ["SHA256SUMS", "README.md", "results.md", "overview.png"]
+    assert [path.name for path in stale] == ["SHA256SUMS", "results.md"]
 
 
 @pytest.mark.parametrize(

@@ -50,7 +50,7 @@ def test_numbers_stay(name: str, plan: Plan, tmp_path: Path, capsys: pytest.Capt
 def test_caption_names_only_the_settings_that_were_run(tmp_path: Path) -> None:
     plan = Plan("photographs", ["forward_gradient.data_sets.imagenet32.optim.epochs=7"], {"reuse": "shipped"})
     item = plan.item("forward_gradient_table_3")
-    assert "Tiny ImageNet (32×32), ResNet-18 at width 1/8, 7 and 10 epochs;" in plan.caption(item)
+    assert "Tiny ImageNet (32×32), ResNet-18 at width 1/8, 10 and 7 epochs;" in plan.caption(item)
     (about,) = (path for path in redraw.build(item, plan, tmp_path, tmp_path) if path.suffix == ".json")
     assert "ours is CIFAR-10, ResNet-18 at width 1/8, 10 epochs;" in json.loads(about.read_text())["caption"]
 

@@ -77,8 +77,9 @@ def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     listed = read_runs(own.table_of_runs)["history"]
     assert with_history == {*listed.index}
     marks = Counter(sync.mark(one, own) for one in own.mirrored.values())
-    assert marks == Counter({"": len(own.finished), "history:retrained": len(own.retrained)})
-    digests = {one.run_id: runs_table.digest(one.history) for one in own.finished}
+    first = [*own.finished, *own.load_unfinished(own.plan.runs)]
+    assert marks == Counter({"": len(first), "history:retrained": len(own.retrained)})
+    digests = {one.run_id: runs_table.digest(one.history) for one in first}
     assert digests == listed.drop([*own.retrained]).to_dict()
 
 

@@ -263,7 +263,7 @@ def test_tables_are_drawn_without_any_run(results):
     for item in read_plan("paper").items.values():
         if item.cells and item.runs and item.config.kind == "table":
             table = build.draw_item(item, build.context_of(item, read_plan("paper"), results))
-            assert table.rows[0][1] == "not run", item.name
+            assert re.fullmatch(r"not run|epoch \S+ of \d+", table.rows[0][1]), item.name
 
 
 def test_agreement_counts_shared_runs_once(results):

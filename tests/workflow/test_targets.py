@@ -29,6 +29,7 @@ def test_all_names_are_known() -> None:
         CLAIMS,
         "all",
         "papers",
+        "check",
         "gallery",
         "report",
         "wandb_report",

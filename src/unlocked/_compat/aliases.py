@@ -63,6 +63,7 @@ MODULES: dict[str, str] = {
     "report.inference": "analysis.inference",
     "report.items": "analysis.verdict_items",
     "report.mirrors": "tracking.sync",
+    "report.overview": "_compat.overview",
     "report.page": "report.html",
     "report.pictures": "report.html_images",
     "report.pilot": "analysis.lr_selection",
@@ -449,7 +450,17 @@ NAMES: dict[str, dict[str, str]] = {
         "provenance": "tabulate_provenance",
         "spans": "format_ranges",
     },
-    "report.overview": {
+    "report.docs_blocks": {
+        "MOST_OPEN": "_compat.docs_blocks.MOST_OPEN",
+        "ROUTE": "_compat.docs_blocks.ROUTE",
+        "sum_up_claims": "_compat.docs_blocks.sum_up_claims",
+        "write_headline": "_compat.docs_blocks.write_headline",
+        "write_rates": "_compat.docs_blocks.write_rates",
+        "write_item": "_compat.docs_blocks.write_item",
+        "plan_route": "_compat.docs_blocks.plan_route",
+        "write_route": "_compat.docs_blocks.write_route",
+    },
+    "_compat.overview": {
         "CURVES": "_compat.readme_picture.CURVES",
         "GAINS": "_compat.readme_picture.GAINS",
         "GUESSES": "_compat.readme_picture.GUESSES",

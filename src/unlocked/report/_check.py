@@ -14,6 +14,7 @@ from unlocked.papers.forward_gradient import _curves, _distances
 from unlocked.papers.forward_gradient._distances import AGREES, DIFFERS, NOT_JUDGED, TOLERANCE
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
+from unlocked.report.sources import read_runs
 from unlocked.settings import flatten
 from unlocked.store import archive
 from unlocked.store._unfinished import BESIDE
@@ -30,14 +31,14 @@ def is_published(run: Run, items: Iterable[str]) -> bool:
 
 
 @functools.cache
-def load_shipped() -> list[Record]:
-    """Return the shipped runs whose curves the paper plots."""
+def load_shipped(also: str = "") -> list[Record]:
+    """Return the shipped runs whose curves the paper plots, and `also` those of another item."""
     table = _shipped.PARTIAL / "paper" / _shipped.TABLE
     if not table.is_file():
         return []
-    readers = pd.read_csv(table, index_col="run")["items"].fillna("").str.split()
+    readers = read_runs(table)["items"].fillna("").str.split()
     packed = {one.run_id: one for pack in _shipped.list_packs(table) for one in archive.read_as_trained(pack, Path())}
-    return [packed[name] for name, items in readers.items() if is_published(packed[name].run, items)]
+    return [packed[name] for name, items in readers.items() if also in items or is_published(packed[name].run, items)]
 
 
 @functools.cache
@@ -82,6 +83,9 @@ class Commentary:
     run: Run
     told: int = 0  # the last step that has had its line
 
+    def __post_init__(self) -> None:
+        measure_shipped_seeds()  # a damaged file must not end a training that is under way
+
     def list_lines(self, rows: Sequence[Mapping[str, Any]], is_evaluated: bool) -> list[str]:
         step = rows[-1]["step"] if rows else 0
         if not step or not (is_evaluated or step < _curves.EPOCH):
@@ -90,6 +94,8 @@ class Commentary:
         latest = points[points["step"] > self.told].drop_duplicates("curve", keep="last")
         lines = [f"{BESIDE} step {step}: {format_points(part)}" for step, part in latest.groupby("step")]
         self.told = step
-        if is_evaluated and latest["seeds"].notna().any():
-            lines.append(f"{BESIDE} it {state_verdict(_distances.measure_distances(points))}")
+        distances = _distances.measure_distances(points)
+        is_off = latest["seeds"].notna().any() and _distances.judge_run(distances) == DIFFERS
+        if is_off or step == _curves.EPOCH:
+            lines.append(f"{BESIDE} so far it {state_verdict(distances)}")
         return lines

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 
 import pandas as pd
@@ -19,6 +18,7 @@ from unlocked.report.markdown import format_table
 from unlocked.report.sources import Sources
 from unlocked.store.record import Record, load_unfinished, to_frames
 
+_CHECKED = "global-local-activity-cnn-b8-s0-"  # the run of the target `check`
 _HEADER = ["quantity", "points", "up to step", "distance to the paper", "between our seeds", "verdict"]
 
 
@@ -76,10 +76,10 @@ def print_check(sources: Sources, selection: str, picture: Path | None) -> bool:
     return not is_missed
 
 
-def tabulate_distances(records: Sequence[Record]) -> str:
-    """Return a Markdown table with a row for each run, and a column for each quantity."""
+def tabulate_distances() -> str:
+    """Return a Markdown table with a row for each shipped run, and a column for each quantity."""
     rows = []
-    for record in records:
+    for record in _check.load_shipped():
         distances = _measure(record)
         row = {
             "run": name_method(record.row()),
@@ -95,10 +95,13 @@ def tabulate_distances(records: Sequence[Record]) -> str:
     return format_table(list(table), table.to_numpy().tolist())
 
 
-def tabulate_rejections(records: Sequence[Record], reference: Record) -> str:
-    """Return a Markdown table of the steps from which other runs would be rejected in place of the `reference`."""
+def tabulate_rejections() -> str:
+    """Return a Markdown table of the steps from which the check would reject other shipped runs in place of its own."""
+    reference = next(record for record in _check.load_shipped() if record.run_id.startswith(_CHECKED))
     rows = []
-    for record in records:
+    for record in _check.load_shipped("forward_gradient_learning_rate"):
+        if record.run_id == reference.run_id or record.run.seed or record.run.network != reference.run.network:
+            continue
         points = _check.pair_points(record.history, reference.run)
         has_other_heads = record.run.get("auxiliary") != reference.run.get("auxiliary")  # which would give it away
         points = points[points["block"] < 0] if has_other_heads else points

@@ -18,11 +18,13 @@ from PIL import Image
 from unlocked._utils import paths
 from unlocked.errors import DataError
 from unlocked.items.output import draw_picture, write_text
+from unlocked.papers.forward_gradient.items._first_steps import draw_first_steps, list_points
 from unlocked.planning._shipped import PARTIAL, TABLE
 from unlocked.planning.plan import Plan
-from unlocked.report import gallery, overview
+from unlocked.report import _check, gallery
 from unlocked.report.docs_blocks import DATA, WRITERS, Scales
 from unlocked.report.sources import FIGURES, SUMS, Sources
+from unlocked.store.record import to_frames
 
 PICTURE = paths.ROOT / "docs" / "overview.png"
 PASSAGE = re.compile(r"^<!-- (?!end )(\w+)(.*?) -->\n(?s:.*?)^<!-- end \1 -->", re.MULTILINE)
@@ -94,9 +96,9 @@ def read_page(path: Path) -> str:
     return path.read_text(encoding="utf-8") if path.is_file() else ""
 
 
-def _list_points(sources: Sources) -> tuple[pd.DataFrame, str]:
+def _list_points() -> tuple[pd.DataFrame, str]:
     """Return what the picture should show, and its checksum."""
-    points = overview.list_points(read_shipped(sources)[gallery.MANUAL_SCALE])
+    points = list_points(to_frames(_check.load_shipped()).select(model__name="resnet18_8", auxiliary=["cnn", None]))
     return points, hashlib.sha256(points.to_csv().encode()).hexdigest()
 
 
@@ -110,16 +112,16 @@ def _is_drawn(checksum: str) -> bool:
 def list_stale(sources: Sources) -> list[Path]:
     """Return the files that do not match the shipped results."""
     stale = [path for path, text in render_pages(sources).items() if read_page(path) != text]
-    return stale if _is_drawn(_list_points(sources)[1]) else [*stale, PICTURE]
+    return stale if _is_drawn(_list_points()[1]) else [*stale, PICTURE]
 
 
 def update_files(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
     texts = {path: text for path, text in render_pages(sources).items() if read_page(path) != text}
     written = [write_text(paths.writable_path(path), text) for path, text in texts.items()]
-    points, checksum = _list_points(sources)
+    points, checksum = _list_points()
     if not _is_drawn(checksum):
         written.append(paths.writable_path(PICTURE))
         written[-1].parent.mkdir(parents=True, exist_ok=True)
-        draw_picture(overview.draw_overview(points), "png", {_POINTS: checksum}, written[-1])
+        draw_picture(draw_first_steps(points), "png", {_POINTS: checksum}, written[-1])
     return written

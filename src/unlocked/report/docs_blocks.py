@@ -16,21 +16,19 @@ import pandas as pd
 
 from unlocked._utils.units import plural
 from unlocked.analysis import claims
-from unlocked.analysis.inference import FEWEST
 from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
 from unlocked.items.agreement import correlate_ranks, list_orderings
 from unlocked.items.context import data_titles
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
-from unlocked.papers.run import Run
 from unlocked.planning._shipped import PARTIAL
 from unlocked.planning.config import CONFIGS, read_yaml
 from unlocked.planning.plan import Plan
-from unlocked.report import costs, headline
+from unlocked.report import _check_report, costs, headline
 from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
 from unlocked.report.headline import Comparison
-from unlocked.report.markdown import format_item, format_table
-from unlocked.report.sources import Sources, show
+from unlocked.report.markdown import format_table
+from unlocked.report.sources import Sources
 from unlocked.store import archive
 
 Scales = Mapping[str, Sources]  # the shipped results, by scale
@@ -55,8 +53,8 @@ TOPICS = {  # the papers' claims as short sentences, the most important first
     "B11": "The next block's loss is the worst target",
     "B12": "All guesses of a batch together beat a single one",
 }
-_UNTRAINED = ("A5", "A13", "A14")  # claims that a time model, a schedule or a formula decides
-_COMPUTED = "only computed or simulated"
+UNTRAINED = ("A5", "A13", "A14")  # claims that a time model, a schedule or a formula decides
+COMPUTED = "only computed or simulated"
 _RULES: dict[str, tuple[str, Callable[[pd.DataFrame], pd.Series]]] = {  # by paper: a score for cells without training
     "acid": ("fewer workers are better", lambda cells: -cells["workers"]),
     "forward_gradient": (
@@ -72,15 +70,13 @@ OUTCOMES = {  # what the README calls the verdict on a claim that was judged
     claims.INCONCLUSIVE: "inconclusive",
 }
 OPEN = claims.NOT_RUN
-MOST_OPEN = 2  # claims without a verdict that the README names
-ROUTE = ("asynchronous baseline", "A²CiD²", "backpropagation", "local guess, weights", "random guess, weights")
 
 
-def _read_claims(sources: Sources) -> dict[str, list[Part]]:
+def read_claims(sources: Sources) -> dict[str, list[Part]]:
     return {parts[0]["id"]: parts for parts in claims.by_claim(claims.read(sources.verdicts))}
 
 
-def _name_outcome(parts: list[Part]) -> str:
+def name_outcome(parts: list[Part]) -> str:
     """Return the README's words for the verdict on a claim."""
     if parts[0]["claim_verdict"] == claims.FEW_SEEDS:
         return claims.FEW_SEEDS
@@ -88,26 +84,29 @@ def _name_outcome(parts: list[Part]) -> str:
     return OUTCOMES.get(parts[0]["claim_verdict"], IN_PART if judged == {SUPPORTED} else OPEN)
 
 
-def _name_claim(name: str, sources: Sources) -> str:
+def name_claim(name: str, sources: Sources) -> str:
     """Return a claim in a few words, with a note if only a perceptron was trained for it."""
     planned = sources.plan.claims.get(name)
     nets = {run.get("model.name") for run in planned.runs.values()} if planned else set()
     topic = TOPICS.get(name, f"claim {name}")
-    return topic + " (perceptron)" * (nets == {"mlp"} and name not in _UNTRAINED)
+    return topic + " (MLP)" * (nets == {"mlp"} and name not in UNTRAINED)
 
 
-def sum_up_claims(sources: Sources, paper: str) -> str:
-    """Return a list of which of a paper's claims were reproduced and which not, the disagreements first."""
-    judged = _read_claims(sources)
-    order = (OUTCOMES[NOT_SUPPORTED], OUTCOMES[claims.INCONCLUSIVE], OUTCOMES[SUPPORTED], _COMPUTED, IN_PART)
-    groups: dict[str, list[str]] = {outcome: [] for outcome in (*order, claims.FEW_SEEDS, OPEN)}
-    for name in dict.fromkeys([*TOPICS, *judged]):
-        if name in judged and (judged[name][0]["paper"], judged[name][0]["kind"]) == (paper, "published"):
-            is_computed = name in _UNTRAINED and judged[name][0]["claim_verdict"] == SUPPORTED
-            groups[_COMPUTED if is_computed else _name_outcome(judged[name])].append(_name_claim(name, sources))
-    if len(groups[OPEN]) > MOST_OPEN:
-        groups[OPEN] = [plural(len(groups[OPEN]), "claim")]
-    return "\n".join(f"- **{outcome.capitalize()}:** {'. '.join(names)}." for outcome, names in groups.items() if names)
+def _write_outcomes(scales: Scales) -> str:
+    """Return the README's table: the papers' claims in a few words, with the verdict on each data set."""
+    judged = {scale: read_claims(scales[scale]) for scale in DATA}
+    rows = []
+    for key, paper in PAPERS.items():
+        rows.append([f"**{paper.short}**", *[""] * len(DATA)])
+        for name in (name for name in TOPICS if judged[MANUAL_SCALE][name][0]["paper"] == key):
+            row = [TOPICS[name]]
+            for scale in DATA:
+                outcome = name_outcome(judged[scale][name])
+                outcome = COMPUTED if name in UNTRAINED and outcome == OUTCOMES[SUPPORTED] else outcome
+                net = name_claim(name, scales[scale]).removeprefix(TOPICS[name])
+                row.append((f"**{outcome}**" if outcome == OUTCOMES[NOT_SUPPORTED] else outcome) + net)
+            rows.append(row)
+    return format_table(["claim", *(f"on {title}" for title in DATA.values())], rows)
 
 
 def _describe_ours(sources: Sources, found: Iterable[Comparison]) -> str:
@@ -161,18 +160,12 @@ def _count_seeds(found: Iterable[Comparison]) -> str:
     return f", {' or '.join(str(count) for count in counts if count > 1)} seeds" + " (without ±: one)" * (1 in counts)
 
 
-_TABULATE = {"acid": _tabulate_acid, "forward_gradient": _tabulate_forward}
-
-
-def write_headline(scales: Scales, paper: str) -> str:
-    """Return the README's result of a paper: what was reproduced, and the accuracies that have three seeds."""
-    sources = scales[MANUAL_SCALE]
-    return f"### {PAPERS[paper].short}\n\n{sum_up_claims(sources, paper)}\n\n{_TABULATE[paper](sources, FEWEST)}"
+TABULATE = {"acid": _tabulate_acid, "forward_gradient": _tabulate_forward}
 
 
 def write_accuracies(scales: Scales, paper: str) -> str:
-    """Return the README's table of a paper, also with the accuracies of fewer seeds."""
-    return _TABULATE[paper](scales[MANUAL_SCALE], 1)
+    """Return a paper's main accuracies beside the published ones."""
+    return TABULATE[paper](scales[MANUAL_SCALE], 1)
 
 
 @functools.cache
@@ -191,27 +184,6 @@ def _write_narrow_ring(_: Scales) -> str:
     return format_table(["64 workers", "test accuracy (%)", "*published*", "training loss", "core-hours"], rows)
 
 
-def write_rates(scales: Scales) -> str:
-    """Return the accuracies of ResNet-18 on the small ring, a row per method and a column per learning rate."""
-    sources = scales[MANUAL_SCALE]
-    rates = sorted({run.get("optim.lr") for run in sources.plan.runs.values() if run.get("model.name") == "resnet18"})
-    found = {rate: headline.compare_short(sources, {"optim.lr": rate}) for rate in rates}
-    found = {rate: own for rate, own in found.items() if any(one.runs for one in own.values())}
-    header = [f"test accuracy (%), {min(headline.WORKERS)} workers", *(f"learning rate {rate:g}" for rate in found)]
-    rows = ([label, *(own[label].ours for own in found.values())] for label in headline.ACID_METHODS)
-    return format_table(header, rows)
-
-
-def write_item(scales: Scales, scale: str, name: str) -> str:
-    """Return a shipped table or figure, with the first sentence of its caption and a link to the whole."""
-    sources = scales[scale]
-    if name not in sources.plan.items or not (shown := show(sources.plan.items[name], sources))["built"]:
-        return f"`{name}` is not run at this scale."
-    link = link_item(sources.plan.items[name], sources)
-    title = f"[{shown['title']}]({link}.{'md' if shown['table'] else 'pdf'})"
-    return f"{title}. {shown['caption'].partition('. ')[0].removesuffix('.')}.\n\n{format_item(shown, link)}"
-
-
 def _count_run(cells: pd.DataFrame) -> str:
     return f"{(cells['runs'] + cells['diverged'] > 0).sum()} of {len(cells)}"
 
@@ -219,9 +191,7 @@ def _count_run(cells: pd.DataFrame) -> str:
 def _write_coverage(scales: Scales) -> str:
     """Return a sentence on how many of the published accuracies have a shipped run."""
     cells = pd.concat(scales[MANUAL_SCALE].table(f"{paper}/agreement.csv") for paper in PAPERS)
-    return (
-        f"**The results below cover {_count_run(cells)} published accuracies, all with smaller nets than the papers'.**"
-    )
+    return f"We ship runs for {_count_run(cells)} published accuracies, all with smaller nets than the papers'."
 
 
 def _rate_agreement(cells: pd.DataFrame) -> list[str]:
@@ -260,13 +230,13 @@ def _tabulate_parts(parts: Iterable[Part], *, published: bool) -> str:
 
 def write_effects(scales: Scales, scale: str, *names: str) -> str:
     """Return some parts of claims, named like `A7.many`. Those that the scale does not have are left out."""
-    parts = {f"{name}.{part['part']}": part for name, own in _read_claims(scales[scale]).items() for part in own}
+    parts = {f"{name}.{part['part']}": part for name, own in read_claims(scales[scale]).items() for part in own}
     return _tabulate_parts((parts[name] for name in names if name in parts), published=False)
 
 
 def write_parts(scales: Scales, scale: str) -> str:
     """Return all parts of all claims that were run at a scale."""
-    parts = [part for own in _read_claims(scales[scale]).values() for part in own if part["verdict"] != claims.NOT_RUN]
+    parts = [part for own in read_claims(scales[scale]).values() for part in own if part["verdict"] != claims.NOT_RUN]
     folder = f"{FROM_MANUAL}/{scale}/claims"
     links = f"[All parts, with their conditions]({folder}/verdicts.md); [a figure of the effects]({folder}/effects.png)"
     return f"The parts that were run. {links}.\n\n{_tabulate_parts(parts, published=True)}"
@@ -289,7 +259,7 @@ def _format_verdict(parts: list[Part]) -> str:
 
 def write_claims(scales: Scales, kind: str) -> str:
     """Return a table for each paper with the verdicts on its `published` claims, or on the `others`."""
-    judged = {scale: _read_claims(scales[scale]) for scale in DATA}
+    judged = {scale: read_claims(scales[scale]) for scale in DATA}
     known = {name: parts[0] for own in judged.values() for name, parts in own.items()}
     is_published = kind == "published"
     tables = []
@@ -329,47 +299,17 @@ def write_histories(scales: Scales, scale: str) -> str:
     return "\n".join(lines)
 
 
-def plan_route(sources: Sources) -> dict[str, tuple[Run, float, Comparison]]:
-    """Return the first run of each method of the reviewers' route, with the minutes that its fastest seed took."""
-    found = [*headline.compare_short(sources).items(), *headline.compare_forward(sources)]
-    best = dict(sorted((pair for pair in found if pair[1].runs), key=lambda pair: len(pair[1].runs)))
-    seconds = sources.runs.column("wall_seconds")
-    return {
-        label: (one.runs[0], min(seconds[run.id] for run in one.runs) / 60, one)
-        for label in ROUTE
-        if (one := best.get(label))
-    }
-
-
-def write_route(scales: Scales) -> str:
-    """Return the commands with which reviewers train some short runs again on two cores, and what to expect."""
-    sources = scales[MANUAL_SCALE]
-    route = plan_route(sources)
-    cores: list[dict[str, float]] = [{}, {}]  # minutes by run
-    for run, minutes, _ in sorted(route.values(), key=lambda step: -step[1]):
-        min(cores, key=lambda core: sum(core.values()))[run.id] = minutes
-    where = f"--scale {MANUAL_SCALE} --results again"
-    lines = ["python3 reproduce.py data cifar10"]
-    lines += [f".venv/bin/unlocked train {where} --runs \\\n    {' '.join(core)} &" for core in cores if core]
-    lines += ["wait", f".venv/bin/unlocked runs {where} --against paper_figures/{MANUAL_SCALE}/runs.csv"]
-    rows = [(label, one.ours, f"{minutes:.0f}") for label, (_, minutes, one) in route.items()]
-    table = format_table(["test accuracy (%)", "ours, over seeds", "minutes of one run"], rows)
-    took = f"On our two cores, this takes {max(sum(core.values()) for core in cores):.0f} minutes."
-    return "\n".join(["```", *lines, "```", "", took, "", table])
-
-
 WRITERS: dict[str, Callable[..., str]] = {  # by the first word of the marker
     "coverage": _write_coverage,
-    "headline": write_headline,
+    "outcomes": _write_outcomes,
+    "distances": lambda _: _check_report.tabulate_distances(),
+    "rejections": lambda _: _check_report.tabulate_rejections(),
     "accuracies": write_accuracies,
     "narrow_ring": _write_narrow_ring,
-    "rates": write_rates,
-    "item": write_item,
     "agreement": write_agreement,
     "effects": write_effects,
     "parts": write_parts,
     "claims": write_claims,
     "costs": write_costs,
     "histories": write_histories,
-    "route": write_route,
 }

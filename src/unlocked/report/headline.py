@@ -1,4 +1,4 @@
-"""Finds our ResNet-18 runs on CIFAR-10 for the cells that the papers print, for the README's tables and picture.
+"""Finds our ResNet-18 runs on CIFAR-10 for the cells that the papers print, for the manual's tables.
 
 Runs are chosen by their settings and read from the table of runs. They have the scale's seeds, like the runs of every
 table, even if a claim has more.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -45,7 +46,7 @@ class Entry:
 class Catalogue:
     """The records and checkpoints in `results`, and the runs that were shipped or packed into `figures`."""
 
-    def __init__(self, plan: Plan, results: Path, figures: Path = paths.FIGURES) -> None:
+    def __init__(self, plan: Plan, results: Path, figures: Path = Path(os.devnull)) -> None:
         self.runs = plan.possible_runs
         self.results = results
         summaries = (results / plan.scale.name).glob("*/*/summary.json")

@@ -16,7 +16,7 @@ FOLDER = paths.ROOT / "configs" / "forward_gradient"
 ROW = 39  # steps between two values that the authors logged
 EPOCH = 390  # steps
 WINDOW = 50 * ROW  # steps in a plotted mean
-SHORT_WINDOW = 20 * ROW  # for the cosines in the activities
+SHORT_WINDOW = 20 * ROW  # for the cosines in the activities, and the epochs of all cosines
 METHOD = ["model.name", "target", "guess", "distribution", "auxiliary", "space"]
 SIZE = {  # the settings without which a run does not belong on the paper's axes
     "data.name": "cifar10",
@@ -110,5 +110,6 @@ def smooth_frames(frames: Frames) -> Frames:
     if not parts:
         return frames
     history = pd.concat(parts, ignore_index=True).rename(columns={"block": "index", "ours": "value"})
-    first_row = np.maximum(ROW, history["step"] - WINDOW + ROW)
+    window = np.where(history["metric"] == "cosine", SHORT_WINDOW, WINDOW)
+    first_row = np.maximum(ROW, history["step"] - window + ROW)
     return Frames(frames.runs, history.assign(epoch=((first_row + history["step"]) / 2 - 1) * 128 / 50_000))

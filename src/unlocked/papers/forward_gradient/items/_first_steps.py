@@ -18,7 +18,8 @@ from unlocked.papers.forward_gradient.items.tables import SPACES
 from unlocked.vision.networks import NETWORKS
 
 METRICS = ("train_loss", "block_train_loss", "cosine")
-_SPARE = (style.ORANGE, style.PURPLE, style.SKY, *style.sequence(24)[::-1])  # for methods that share a guess
+_DOTS = _overlay.UNDER | _overlay.POINTS | {"linestyle": "", "markersize": 7, "alpha": 0.45}
+_SPARE = (style.SKY, style.PURPLE, style.ORANGE, *style.sequence(24)[::-1])  # for methods that share a guess
 
 
 def name_method(settings: Mapping[str, Any]) -> str:
@@ -50,11 +51,13 @@ def draw_first_steps(points: pd.DataFrame) -> Canvas:
     """Draw the result of `list_points`, with a panel for each quantity."""
     metrics = [metric for metric in METRICS if metric in {*points["metric"]}]
     width = style.PAGE if len(metrics) > 1 else style.COLUMN
+    is_repeated = points.duplicated(["metric", "step", "published"])  # by other seeds, or the other space
+    points = points.assign(published=points["published"].mask(is_repeated))
     figure, (axes,) = style.new(1, len(metrics), width=width, height=2.2, squeeze=False)
     for ax, metric in zip(axes, metrics, strict=True):
         for (label, colour), rows in points[points["metric"] == metric].groupby(["label", "colour"], sort=False):
-            theirs = rows.dropna(subset="published").drop_duplicates("step")
-            ax.plot(theirs["step"], theirs["published"], color=colour, **_overlay.UNDER | _overlay.POINTS)
+            theirs = rows.dropna(subset="published")
+            ax.plot(theirs["step"], theirs["published"], color=colour, **_DOTS)
             for _, ours in rows.dropna(subset="ours").groupby("run"):
                 ax.plot(ours["step"], ours["ours"], color=colour, label=label, **style.UNFINISHED)
         ax.set_xlim(left=0)
@@ -63,6 +66,6 @@ def draw_first_steps(points: pd.DataFrame) -> Canvas:
     style.panel(
         axes, ["the whole net" if metric == "train_loss" else "the last block with a guess" for metric in metrics]
     )
-    keys = {"published": _overlay.UNDER | _overlay.POINTS, "ours, a line for each seed": {"linewidth": 0.8}}
+    keys = {"published": _DOTS, "ours, a line for each seed": {"linewidth": 0.8}}
     _overlay.add_legend(figure, keys, len(metrics))
     return figure

@@ -1,4 +1,4 @@
-"""Draws the README's picture: our test accuracies with ResNet-18 on CIFAR-10 against the published ones."""
+"""The README's picture in earlier releases: our test accuracies against the published ones."""
 
 from __future__ import annotations
 

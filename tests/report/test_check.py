@@ -1,0 +1,141 @@
+"""Tests the comparison with the published curves: recording, smoothing, the rule, the figures and the command."""
+
+import re
+from dataclasses import replace
+
+import numpy as np
+import pandas as pd
+import pytest
+import torch
+from safetensors.torch import load_file
+
+from flow import finish, snakemake
+from scales import read_plan
+from unlocked import cli
+from unlocked.items import style
+from unlocked.items.frames import Frames
+from unlocked.papers.forward_gradient import _curves, _distances, network
+from unlocked.planning.config import run_from
+from unlocked.report import _check, build
+from unlocked.report.sources import FIGURES, Sources
+from unlocked.store import integrity, record
+from unlocked.training import runner
+
+LOCAL = {"model.name": "resnet18_8", "target": "global", "guess": "local", "auxiliary": "cnn", "space": "activity"}
+TINY = {"paper": "forward_gradient", "data.name": "digits", "data.train_limit": 96, "data.test_limit": 16}
+TINY |= {"model.width": 0.0625, "optim.batch_size": 8, "optim.epochs": 1, "evaluation.points": 2, **LOCAL}
+TINY |= {"measure.batches": 0, "runtime.wandb": "disabled"}
+
+
+def make_history(values, metric="recent_loss", index=-1):
+    steps = 39 * np.arange(1, len(values) + 1)
+    rows = pd.DataFrame({"step": steps, "metric": metric, "index": index, "value": values})
+    return pd.concat([rows, rows.assign(metric="recent_steps", index=-1, value=39)])
+
+
+def test_recording_changes_no_weight_and_survives_a_pause(tmp_path):
+    plain = run_from(TINY)
+    logged = run_from(TINY | {"runtime.log_every": 3})
+    runner.train([plain], tmp_path / "plain")
+    runner.train([replace(logged, runtime=replace(logged.runtime, until=0.34))], tmp_path / "logged")
+    runner.train([logged], tmp_path / "logged")
+    first, second = (record.load(integrity.folder_of(tmp_path / name, plain)) for name in ("plain", "logged"))
+    torch.testing.assert_close(*(load_file(one.folder / integrity.WEIGHTS) for one in (first, second)), rtol=0, atol=0)
+    assert second.series("recent_steps")["value"].tolist() == [3] * 4
+    halves = second.series("recent_loss")["value"].to_numpy().reshape(2, 2).mean(1)
+    assert halves == pytest.approx(first.series("train_loss")["value"].to_numpy())
+
+
+@pytest.mark.parametrize("space", ["activity", "weight"])
+def test_the_recorded_cosine_is_the_measured_one(space):
+    run = run_from(TINY | {"space": space})
+    training = runner.build_training(run, runner.load_data(runner.data_key(run)))
+    cheap = network.estimated(training.net, run, *training.batch(0), cosines=True).cosines
+    measures = network.estimated(training.net, run, *training.batch(0), measure=True).measures
+    prefix = "cosine/" if space == "weight" else "cosine"
+    for block in range(7):
+        values = [value for (name, place), value in measures.items() if place == block and name.startswith(prefix)]
+        assert float(cheap[block]) == pytest.approx(np.mean(values), abs=1e-5)
+
+
+@pytest.mark.parametrize(("space", "curve"), [("activity", 36), ("weight", 65)])
+def test_smoothing_has_the_windows_and_epochs_of_the_paper(space, curve):
+    values = np.random.default_rng(0).random(1000)
+    history = make_history(values, "recent_cosine", 0).assign(run="a")
+    ours = _curves.smooth_frames(Frames(pd.DataFrame({"space": [space]}, ["a"]), history)).history.set_index("step")
+    for point in _curves.read_published().query(f"curve == {curve}").itertuples():
+        mean = values[int(point.first_step) // 39 : int(point.step) // 39].mean()
+        assert ours.loc[point.step, ["value", "epoch"]].tolist() == pytest.approx([mean, point.epoch])
+
+
+def test_steps_that_were_not_recorded_give_no_mean():
+    history = make_history(np.ones(60)).query("step > 78")
+    assert _curves.smooth_history(history, None)["step"].min() > _curves.WINDOW
+
+
+def test_a_record_of_an_earlier_release_is_smoothed_by_epochs():
+    history = pd.DataFrame({"step": 390 * np.arange(7), "metric": "test_loss", "index": -1, "value": np.arange(7.0)})
+    assert _curves.smooth_history(history, None)["ours"].tolist() == [1, 1.5, 2, 2.5, 3, 4]
+
+
+def test_every_published_curve_over_time_has_a_run():
+    plan = read_plan("paper")
+    runs = [plan.runs[name] for item in _check.FIGURES for name in plan.items[item].runs]
+    found = {curve for run in runs if not run.seed for curve in _curves.select_published(run)["curve"]}
+    published = _curves.read_published()
+    assert found == {*published.dropna(subset="step")["curve"]}
+    assert published["curve"].nunique() == 144
+
+
+@pytest.mark.parametrize(("offset", "verdict"), [(0.042, "agrees"), (-0.043, "differs"), (np.nan, "differs")])
+def test_the_tolerance_is_three_times_the_distance_between_seeds(offset, verdict):
+    """Seeds at 0, 0.01 and 0.02 are 0.01414 apart. The second point has no seeds, and so no say."""
+    histories = pd.concat(make_history([0.01 * seed]).assign(run=seed) for seed in range(3))
+    frames = Frames(pd.DataFrame([LOCAL] * 3), histories)
+    points = _distances.pair_points(make_history([2.13525 + offset, 9]), LOCAL, _distances.measure_seeds(frames))
+    assert _distances.measure_distances(points)["verdict"].tolist() == [verdict, "not judged"]
+    assert _distances.find_rejection(points) == (39 if verdict == "differs" else None)
+    assert not _distances.measure_seeds(frames.where(frames.runs.index < 2))
+
+
+def test_each_point_is_told_once():
+    shipped = next(one for one in _check.load_shipped() if one.run.get("guess") == "global")
+    commentary = _check.Commentary(shipped.run)
+    told = [commentary.list_lines(make_history([2.0] * n).to_dict("records"), False) for n in (1, 2, 3)]
+    assert "so far it differs" in told[-1].pop()
+    assert told == [
+        ["ours (published), step 39: training loss 2.000 (1.981)"],
+        [],
+        ["ours (published), step 117: training loss 2.000 (1.715)"],
+    ]
+
+
+@pytest.mark.parametrize("number", [3, 4])
+@pytest.mark.parametrize("scale", ["paper", "photographs"])
+def test_only_runs_of_the_papers_size_share_its_axes(scale, number, tmp_path):
+    sources = Sources(read_plan(scale), tmp_path, FIGURES if scale == "photographs" else tmp_path)
+    item = sources.plan.item(f"forward_gradient_figure_{number}")
+    axes = build.draw_item(item, build.gather_context(item, sources)).canvas.axes
+    kinds = [{line.get_gid() for line in ax.lines if line.get_transform() is ax.transData} for ax in axes]
+    assert style.PUBLISHED in kinds[-1]
+    assert any(len(kind) == 2 for kind in kinds) == (scale == "paper")
+
+
+def test_the_command_judges_the_shipped_run_and_can_fail(tmp_path, capsys, monkeypatch):
+    words = ["curves", "forward_gradient_figure_4", "auxiliary=cnn", "seed=0"]
+    assert cli.main([*words, "--out", str(tmp_path / "new" / "check.png")]) == 0
+    assert re.search(r"\(shipped\) agrees with the published curves in its first \d+ steps\n$", capsys.readouterr().out)
+    assert (tmp_path / "new" / "check.png").stat().st_size > 10_000
+    published = _curves.read_published()
+    monkeypatch.setattr(_curves, "read_published", lambda: published.assign(published=published["published"] + 0.3))
+    assert cli.main(words) == 1
+    assert "differs from the published curves" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_the_target_plans_one_run_and_refuses_small_ones(tmp_path):
+    done = finish(snakemake("check", "-n", settings=("wandb=disabled",)), tmp_path)
+    assert re.search(r"global-local-activity-cnn-b8-s0-\w+\n(.*\n)*chosen: 1 run", done.stdout), done.stderr
+    done = finish(snakemake("check", "-n", settings=("scale=quick",)), tmp_path)
+    assert done.returncode
+    assert "whose curves are not published" in done.stderr
