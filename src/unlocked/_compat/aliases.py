@@ -524,7 +524,6 @@ NAMES: dict[str, dict[str, str]] = {
         "run_of": "store.migrations.read_run",
     },
     "tracking.logger": {
-        "_has_key": "has_key",
         "finished": "finish_run",
         "fitted": "fit_name",
         "fitted_tag": "fit_tag",
