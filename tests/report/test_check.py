@@ -139,3 +139,10 @@ def test_the_target_plans_one_run_and_refuses_small_ones(tmp_path):
     done = finish(snakemake("check", "-n", settings=("scale=quick",)), tmp_path)
     assert done.returncode
     assert "whose curves are not published" in done.stderr
+
+
+@pytest.mark.slow
+def test_an_empty_folder_draws_the_shipped_runs_of_the_papers_size(tmp_path):
+    done = finish(snakemake("gallery", settings=("scale=paper", "reuse=shipped")), tmp_path)
+    assert done.returncode == 0, done.stderr
+    assert {"figure_3", "narrow_ring"} <= {path.stem for path in tmp_path.glob("paper_figures/paper/*/*.png")}

@@ -59,6 +59,7 @@ def choose_all(plan: Plan, catalogue: Catalogue) -> Choice:
         return Choice(catalogue, dict.fromkeys(plan.runs, ""), plan.items, is_whole=True)
     here = catalogue.recorded.union(catalogue.unfinished)
     begun = [name for name, item in plan.items.items() if item.experiments and here & {*item.runs}]
+    begun = [name for name in begun if can_draw(plan.items[name], catalogue.list_drawable(plan.items[name]))]
     shipped = [name for name, item in plan.items.items() if _catalogue.was_shipped(item, plan.scale.name)]
     return Choice(catalogue, {}, {*begun, *shipped})
 

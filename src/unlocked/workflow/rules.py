@@ -28,7 +28,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config, published
 from unlocked.planning._selection import select_cells
-from unlocked.planning._shipped import OWN, is_shipped
+from unlocked.planning._shipped import OWN, PARTIAL, is_shipped
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, estimate_job
 from unlocked.settings import Settings, build, dotted, setting
@@ -391,14 +391,14 @@ def files_of(setup: Setup, item: Item) -> dict[str, str]:
 def files_of_items(setup: Setup, group: str | None = None) -> list[str]:
     """Return the files of all items, or of one group's (a paper, `papers` or the claims), without those on request.
 
-    With `reuse=shipped`, `cells` or `hours`, only items that can be drawn are included. If `reuse=shipped` leaves none,
-    shipped items on request take their place.
+    With `reuse=shipped`, `cells` or `hours`, only items that can be drawn are included. `reuse=shipped` adds the
+    shipped ones on request if it leaves no others, or if only a few runs of the scale are shipped.
     """
     plan = setup.plan
     names = [name for name in _list_group(plan, group) if name in setup.chosen.items]
-    if plan.only_shipped and not names:  # if there is nothing to draw, the job of every item reports it
-        names = [name for name in sorted(setup.chosen.items) if group in (None, plan.items[name].paper)]
-        names = names or _list_group(plan, group)
+    if plan.only_shipped and (not names or (PARTIAL / plan.scale.name).is_dir()):
+        names += [name for name in sorted({*setup.chosen.items} - {*names}) if group in (None, plan.items[name].paper)]
+        names = names or _list_group(plan, group)  # if there is nothing to draw, the job of every item reports it
     return [file for name in names for file in files_of(setup, plan.items[name]).values()]
 
 
