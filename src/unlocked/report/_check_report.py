@@ -27,7 +27,7 @@ def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
     plan = sources.plan
     words = selection if parse_words(selection)[0] else " ".join([*_check.FIGURES, selection])
     names = dict.fromkeys(name for cell in select_cells(plan, words, any_seed=True) for name in cell.runs)
-    known = [name for name in names if name in sources.catalogue.known]
+    known = filter(sources.catalogue.known.__contains__, names)
     plotted = [name for name in known if _check.is_published(plan.possible_runs[name], plan.items_of(name))]
     found = {}
     for record in (*sources.load_records(plotted), *sources.load_unfinished(plotted)):

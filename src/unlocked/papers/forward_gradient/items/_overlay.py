@@ -56,10 +56,11 @@ def label_axis(ax: Axes, along: str) -> None:
     ax.xaxis.set_major_locator(MaxNLocator(8 if along == "block" else 6, steps=[1, 2, 5, 10], integer=along != "epoch"))
 
 
-def find_stretch(numbers: pd.DataFrame) -> float:
-    """Return the last step of the view of the start: that of our unfinished runs, and at least the first epoch."""
+def select_start(numbers: pd.DataFrame, *tables: pd.DataFrame) -> list[pd.DataFrame]:
+    """Return the tables as far as the unfinished runs in `numbers` have come, and at least for the first epoch."""
     steps = numbers.loc[numbers["unfinished"].notna(), "step"] if "unfinished" in numbers else [WINDOW]
-    return float(max([EPOCH, *steps]))
+    last = max([EPOCH, *steps])
+    return [rows[~(rows["step"] > last)] for rows in tables]  # rows of diverged runs have no step
 
 
 def add_legend(figure: Canvas, keys: Mapping[str, Mapping[str, Any]], columns: int) -> None:

@@ -64,7 +64,7 @@ def _draw_losses(numbers: pd.DataFrame, context: Context, along: str, label: str
         if is_overlaid and space == "activity":
             _overlay.draw_ours(axes[2], ours, list(LOSSES), along, METHOD, look)
         if is_start:
-            ours, theirs = (rows[~(rows["step"] > _overlay.find_stretch(numbers))] for rows in (ours, theirs))
+            ours, theirs = _overlay.select_start(numbers, ours, theirs)
         x = "step" if is_start else along
         _overlay.draw_ours(ax, ours, list(LOSSES), x, METHOD, look)
         if is_overlaid:
@@ -151,7 +151,7 @@ def local_guesses(numbers: pd.DataFrame, context: Context) -> Canvas:
             _overlay.draw_published(column[row + 2], theirs, "epoch", ["auxiliary"], look, is_under=is_overlaid)
             if is_overlaid:
                 _overlay.draw_ours(column[row + 2], ours, metrics, "epoch", ["auxiliary"], look)
-                ours, theirs = (rows[~(rows["step"] > _overlay.find_stretch(numbers))] for rows in (ours, theirs))
+                ours, theirs = _overlay.select_start(numbers, ours, theirs)
                 _overlay.draw_published(column[row], theirs, along, ["auxiliary"], look, is_under=True)
             _overlay.draw_ours(column[row], ours, metrics, along, ["auxiliary"], look)
         for top, bottom, title, x in ((*column[:2], upper, along), (*column[2:], lower, "epoch")):
