@@ -21,6 +21,7 @@ from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.checkpoints import never_reentrant
+from unlocked.vision._pooling import Quarters
 from unlocked.vision.blocks import ResidualBlock
 from unlocked.vision.predsim import Predsim
 
@@ -31,7 +32,7 @@ FOLLOWED: WeakSet[nn.Module] = WeakSet()  # modules that `notice_lost` has check
 # Layers that leave their inputs as they are, and whose outputs are new tensors
 COPYING = (
     *(nn.Linear, nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.Embedding, nn.AdaptiveAvgPool2d, nn.MaxPool2d, ResidualBlock),
-    *(nn.BatchNorm1d, nn.BatchNorm2d, nn.GroupNorm, nn.LayerNorm, nn.Tanh, nn.GELU),
+    *(nn.BatchNorm1d, nn.BatchNorm2d, nn.GroupNorm, nn.LayerNorm, nn.Tanh, nn.GELU, Quarters),
 )
 
 

@@ -18,9 +18,9 @@ from unlocked.forward_gradient import guesses
 from unlocked.forward_gradient._guess_state import GuessStates
 from unlocked.forward_gradient.estimator import Estimate, estimate
 from unlocked.forward_gradient.passes import copy_if_modified
-from unlocked.papers.forward_gradient._pooling import speed_up_pooling_
 from unlocked.papers.forward_gradient.settings import ForwardRun, Trained
 from unlocked.vision import auxiliary, blocks, evaluate
+from unlocked.vision._pooling import speed_up_pooling_
 from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
 
 EVALUATION_BATCH = 500

@@ -16,7 +16,9 @@ class Quarters(nn.AdaptiveAvgPool2d):
         height, width = input.shape[-2:]
         if height != width or width not in (1, 2, 4, 8):  # only a division by a power of two is exact
             return super().forward(input)
-        return input.expand(-1, -1, 2, 2) if width == 1 else functional.avg_pool2d(input, width // 2)
+        if width == 1:
+            return input.expand(-1, -1, 2, 2).contiguous()  # a copy, which the next layer may change in place
+        return functional.avg_pool2d(input, width // 2)
 
 
 def speed_up_pooling_(net: nn.Module) -> None:
