@@ -54,17 +54,20 @@ rule papers:
         flow.files_of_items(setup, "papers"),
 
 
-rule check:
-    """Train the start of a published run. The call ends by comparing it with the paper's curves."""
-    input:
-        lambda w: call.list_chosen(),
-    log:
-        str(setup.results / plan.scale.name / "logs" / "check.log"),
-    localrule: True
-    conda:
-        "environment.yml"
-    shell:
-        "true"  # so that the call also comes to its end if nothing is left to train
+# A workflow that imports this one chooses the settings itself, and may have a rule of this name.
+if flow.is_main(workflow):
+
+    rule check:
+        """Train the start of a published run. The call ends by comparing it with the paper's curves."""
+        input:
+            lambda w: call.list_chosen(),
+        log:
+            str(setup.results / plan.scale.name / "logs" / "check.log"),
+        localrule: True
+        conda:
+            "environment.yml"
+        shell:
+            "true"  # so that the call also comes to its end if nothing is left to train
 
 
 for group in (*flow.PAPERS, flow.CLAIMS):

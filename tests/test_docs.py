@@ -82,7 +82,7 @@ def check_settings(**settings: object) -> None:
 
 def check_workflow(words: list[str], plan: Plan) -> None:
     """Check that the named items, rules and files exist, and that the settings after `--config` are valid."""
-    rules = set(re.findall(r"^rule (\w+)", WORKFLOW, re.MULTILINE))
+    rules = set(re.findall(r"^ *rule (\w+)", WORKFLOW, re.MULTILINE))
     known = {"x", "test", "-n", "--version", *rules, *plan.items, *(item.paper for item in plan.items.values())}
     options = ("--profile", "--cores", "--snakefile", "--set-resources", "-m", "--forcerun", "--sdm")  # take one value
     preset = {"scale": "paper"} if "check" in words else {}

@@ -116,6 +116,9 @@ rule summary:
     input: rules.{3}acid_table_1.output, rules.{3}acid_figure_1.output
     output: "summary.txt"
     shell: "ls {{input}} > {{output}}"
+
+rule {3}check:
+    input: "summary.txt"
 """
 
 

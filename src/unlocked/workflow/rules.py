@@ -162,8 +162,13 @@ class Setup:
         return bool(self.chosen.runs) and "compare" not in self.plan.runtime  # a user's methods are not shipped
 
 
+def is_main(workflow: Any) -> bool:
+    """Return whether Snakemake was called with our Snakefile, and not with one that imports it."""
+    return _is_ours(workflow.main_snakefile)
+
+
 def _is_check(workflow: Any) -> bool:
-    return workflow is not None and _is_ours(workflow.main_snakefile) and "check" in _parse_targets(*sys.argv)
+    return workflow is not None and is_main(workflow) and "check" in _parse_targets(*sys.argv)
 
 
 def _preset_check(values: Mapping[str, Any], workflow: Any) -> dict[str, Any]:
@@ -291,7 +296,7 @@ class Display:
         self.progress: Progress | None = None
         workflow = call.workflow
         wants_all = setup.log == "full" or workflow.output_settings.verbose
-        self.is_brief = workflow.is_main_process and _is_ours(workflow.main_snakefile) and not wants_all
+        self.is_brief = workflow.is_main_process and is_main(workflow) and not wants_all
         if self.is_brief:
             terminal.shorten_log(workflow)
 

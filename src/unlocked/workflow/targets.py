@@ -20,7 +20,7 @@ USAGE = """unlocked reproduce [TARGET ...] [--config KEY=VALUE ...] [options of 
 Builds tables and figures in the current folder with all that they need, from data to records; without a target all of
 them. What is there already is not made again. All cores are used unless `--cores N` says otherwise.
 """
-RULE = re.compile(r"^rule (\w+):", re.MULTILINE)
+RULE = re.compile(r"^ *rule (\w+):", re.MULTILINE)
 ENTRY = re.compile(r"^(\w+):", re.MULTILINE)  # a top-level key of a YAML file
 FLAGS = {"-n", "--dry-run", "-f", "--force", "-F", "--forceall", "-p", "-k"}  # options of Snakemake that take no value
 INNER = {"data", "train", "train_processes", "runs"}  # rules that only serve other rules
