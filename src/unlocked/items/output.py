@@ -136,7 +136,8 @@ def with_a_palette(png: Path) -> None:
         for key, text in image.info.items():
             if isinstance(text, str):
                 about.add_itxt(str(key), text)
-        few = image.convert("RGB").quantize(256, Image.Quantize.MEDIANCUT, dither=Image.Dither.NONE)
+        # The median cut would change rare colours, such as that of a line in the legend.
+        few = image.convert("RGB").quantize(256, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE)
         few.save(png, "PNG", optimize=True, dpi=image.info["dpi"], pnginfo=about)
 
 
