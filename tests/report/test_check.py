@@ -122,7 +122,7 @@ def test_only_runs_of_the_papers_size_share_its_axes(scale, number, tmp_path):
 
 
 def test_the_command_judges_the_shipped_run_and_can_fail(tmp_path, capsys, monkeypatch):
-    words = ["curves", "forward_gradient_figure_4", "auxiliary=cnn", "seed=0"]
+    words = ["curves", "forward_gradient_figure_5", "auxiliary=cnn", "seed=0"]
     assert cli.main([*words, "--out", str(tmp_path / "new" / "check.png")]) == 0
     assert re.search(r"\(shipped\) agrees with the published curves in its first \d+ steps\n$", capsys.readouterr().out)
     assert (tmp_path / "new" / "check.png").stat().st_size > 10_000
@@ -130,6 +130,12 @@ def test_the_command_judges_the_shipped_run_and_can_fail(tmp_path, capsys, monke
     monkeypatch.setattr(_curves, "read_published", lambda: published.assign(published=published["published"] + 0.3))
     assert cli.main(words) == 1
     assert "differs from the published curves" in capsys.readouterr().out
+
+
+def test_the_half_epoch_of_the_readmes_check_agrees():
+    (shipped,) = (one for one in _check.load_shipped() if one.run_id.startswith("global-local-activity-cnn-b8-s0-"))
+    distances = _distances.measure_distances(_check.pair_points(shipped.history.query("step <= 195"), shipped.run))
+    assert _check.state_verdict(distances) == "agrees with the published curves in its first 195 steps"
 
 
 @pytest.mark.slow

@@ -101,16 +101,19 @@ def tabulate_readings() -> str:
     rows: dict[tuple[str, str, float], dict[str, str]] = {}
     for record in _check.load_shipped(_OTHER_RATES):
         points = _check.pair_points(record.history, record.run)
-        points = points.query("item == 'figure_3' and metric == 'train_loss' and assumed != ''")
+        points = points.query("item == 'figure_3' and block < 0 and assumed != ''")
         if record.run.seed or points.empty:
             continue
         guess = record.run["guess"]
         theirs = rows.setdefault((guess, "", 0), {"run": "*published*", "learning rate": NONE})
         ours = {"run": name_method(record.row()), "learning rate": f"{record.run['optim.lr']:g}"}
         for point in points.itertuples():
-            theirs[f"step {point.step}"] = f"*{point.published:.3f}*"
-            ours[f"step {point.step}"] = f"{point.ours:.3f}"
-        ours["verdict"] = _distances.judge_run(_distances.measure_distances(points))
+            column = f"step {point.step}" if point.metric == "train_loss" else "test"
+            theirs[column] = f"*{point.published:.3f}*"
+            ours[column] = f"{point.ours:.3f}"
+        distances = _distances.measure_distances(points)
+        missed = distances.loc[distances["verdict"] == _distances.DIFFERS, "metric"]
+        ours["differs in"] = ", ".join(missed.map(_curves.QUANTITIES)) or NONE
         rows[guess, record.run["space"], record.run["optim.lr"]] = ours
     table = pd.DataFrame(rows[key] for key in sorted(rows)).fillna(NONE)
     return format_table(list(table), table.to_numpy().tolist())
