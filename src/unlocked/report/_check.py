@@ -64,6 +64,11 @@ def format_points(points: pd.DataFrame) -> str:
     return "; ".join(parts)
 
 
+def name_missed(distances: pd.DataFrame) -> str:
+    """Return the quantities that are beyond the tolerance, e.g. `test loss, cosine`."""
+    return ", ".join(distances.loc[distances["verdict"] == DIFFERS, "metric"].map(_curves.QUANTITIES))
+
+
 def state_verdict(distances: pd.DataFrame) -> str:
     """Return what a run's distances say, as the end of a sentence about the run."""
     verdict = _distances.judge_run(distances)
@@ -72,7 +77,7 @@ def state_verdict(distances: pd.DataFrame) -> str:
     steps = f"in its first {distances.loc[distances['verdict'] != NOT_JUDGED, 'step'].max()} steps"
     if verdict == AGREES:
         return f"agrees with the published curves {steps}"
-    missed = ", ".join(distances.loc[distances["verdict"] == DIFFERS, "metric"].map(_curves.QUANTITIES))
+    missed = name_missed(distances)
     return f"differs from the published curves {steps}, by over {TOLERANCE} times the distance between seeds: {missed}"
 
 

@@ -111,9 +111,7 @@ def tabulate_readings() -> str:
             column = f"step {point.step}" if point.metric == "train_loss" else "test"
             theirs[column] = f"*{point.published:.3f}*"
             ours[column] = f"{point.ours:.3f}"
-        distances = _distances.measure_distances(points)
-        missed = distances.loc[distances["verdict"] == _distances.DIFFERS, "metric"]
-        ours["differs in"] = ", ".join(missed.map(_curves.QUANTITIES)) or NONE
+        ours["differs in"] = _check.name_missed(_distances.measure_distances(points)) or NONE
         rows[guess, record.run["space"], record.run["optim.lr"]] = ours
     table = pd.DataFrame(rows[key] for key in sorted(rows)).fillna(NONE)
     return format_table(list(table), table.to_numpy().tolist())
