@@ -173,12 +173,13 @@ def footer(figure: Figure, text: str) -> None:
 def curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:
     """Plot the column `mean` against x, and a band from `low` to `high`. `look` contains options of `Axes.plot`.
 
-    Rows of unfinished runs become thin lines that end in a ring, with their progress in the label.
+    Rows of unfinished runs become thin lines that end in a hollow marker, with their progress in the label.
     """
     if "unfinished" in data and (is_unfinished := data["unfinished"].notna()).any():
+        options = {**look, **UNFINISHED, "marker": look.get("marker") or UNFINISHED["marker"]}
         for progress, own in data.assign(x=np.asarray(x)).groupby("unfinished"):
             label = f"{look.get('label', '_')} (unfinished: {progress})"
-            ax.plot(own["x"], own["mean"], **{**look, **UNFINISHED, "label": label})
+            ax.plot(own["x"], own["mean"], **options | {"label": label})
         if is_unfinished.all():
             return
         x = np.asarray(x)[~is_unfinished]

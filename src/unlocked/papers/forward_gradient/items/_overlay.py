@@ -19,6 +19,7 @@ LINE: dict[str, Any] = {"linewidth": 1.1}
 TEST: dict[str, Any] = {"linewidth": 0.9, "linestyle": (0, (2.5, 1.2))}
 UNDER: dict[str, Any] = {"linewidth": 2.4, "alpha": 0.35, "zorder": 1.8}
 POINTS: dict[str, Any] = {"marker": "o", "markersize": 6, "markeredgewidth": 0, "linewidth": 0.5}  # for few vertices
+TESTED: dict[str, Any] = {"marker": "s", "markersize": 3.5, "mfc": "white"}  # the first epoch has a single test
 AXES = {"epoch": "epochs", "step": "steps", "block": "block"}
 
 
@@ -32,6 +33,8 @@ def draw_ours(
     """Draw some metrics of `Frames.curves`. Only the lines of the first have labels."""
     for metric in metrics:
         options = _style_metric(metric) | ({} if metric == metrics[0] else {"label": "_"})
+        if along == "step" and "test" in metric:
+            options |= TESTED
         style.draw_curves(numbers, [(ax, metric, along)], by, lambda *key, options=options: look(*key) | options)
 
 
@@ -71,6 +74,8 @@ def add_legend(figure: Canvas, keys: Mapping[str, Mapping[str, Any]], columns: i
         label, is_unfinished, _ = str(line.get_label()).partition(" (unfinished: ")
         if not label.startswith("_"):
             entries[label] = LINE | {"color": line.get_color()}
+        if line.get_marker() == TESTED["marker"] and line.get_gid() != style.PUBLISHED:
+            keys["test"] = TEST | TESTED
         if is_unfinished:
             keys["ours, unfinished"] = style.UNFINISHED | {"markevery": None}
     entries |= {label: {**options, "color": "0.35"} for label, options in keys.items()}
