@@ -238,7 +238,7 @@ narrow_ring:
   panels: { over_epochs: [train_loss, test_accuracy] }
   on_request: true
   seeds: 1
-  experiments: [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
+  experiments: &ring_methods [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
   needs:
     - grid: &narrow
         method: allreduce
@@ -256,6 +256,31 @@ narrow_ring:
         gradient_read: start
         init: mean_of_independent
     - grid: { <<: *narrow_gossip, method: acid, rate: 1.0, dynamics: released }
+small_images:
+  kind: figure
+  over_time: true
+  title: the large ring with small images and a narrow net
+  caption: >
+    Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
+    in the legend. Lines show the mean over seeds, bands the range; all-reduce has one seed. Only the pixels and the
+    width differ from the scale's recipe. This setup was chosen after a first look at its results with one seed.
+  build: unlocked.papers.acid.items.figures._draw_narrow_ring
+  panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
+  on_request: true
+  seeds: 3
+  experiments: *ring_methods
+  needs:
+    - grid: &small_gossip
+        <<: &small
+          workers: "${scale.acid.largest}"
+          data.size: 8
+          model.name: resnet18
+          model.width: 0.125
+        method: baseline
+        graph: ring
+        rate: [1.0, 2.0]
+    - grid: { <<: *small_gossip, method: acid, rate: 1.0 }
+    - grid: { <<: *small, method: allreduce, seed: 0 }
 graphs:
   kind: figure
   title: communication graphs and their constants

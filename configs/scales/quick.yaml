@@ -40,6 +40,13 @@ acid:
             gradient_read: start
             init: mean_of_independent
         - grid: { <<: *narrow_gossip, method: acid, rate: 1.0, dynamics: released }
+    small_images:
+      on_request: false
+      note: A perceptron stands for the narrow ResNet-18.
+      needs:
+        - grid: { method: allreduce, workers: "${acid.largest}" }
+        - grid: { method: baseline, graph: ring, workers: "${acid.largest}", rate: [1.0, 2.0] }
+        - grid: { method: acid, graph: ring, workers: "${acid.largest}", rate: 1.0 }
     conditions: { note: "Thinned: all workers draw from the whole data set." }
     gap_to_allreduce:
       note: "Thinned: two communication rates."

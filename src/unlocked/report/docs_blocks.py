@@ -24,7 +24,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning._shipped import PARTIAL
 from unlocked.planning.config import CONFIGS, read_yaml
 from unlocked.planning.plan import Plan
-from unlocked.report import _check_report, costs, headline
+from unlocked.report import _check_report, _ring, costs, headline
 from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
 from unlocked.report.headline import Comparison
 from unlocked.report.markdown import format_table
@@ -184,6 +184,15 @@ def _write_narrow_ring(_: Scales) -> str:
     return format_table(["64 workers", "test accuracy (%)", "*published*", "training loss", "core-hours"], rows)
 
 
+def _write_ring_setups(scales: Scales) -> str:
+    """Return the claims on the large ring, judged by the scale model and by the paper's recipe on small images."""
+    setups = {
+        "scale model": _ring.gather_evidence(scales[MANUAL_SCALE], "acid_figure_1"),
+        "small images": _ring.gather_evidence(_read_partial("paper"), "acid_small_images"),
+    }
+    return _ring.tabulate_setups(scales[MANUAL_SCALE].plan.claims, setups)
+
+
 def _count_run(cells: pd.DataFrame) -> str:
     return f"{(cells['runs'] + cells['diverged'] > 0).sum()} of {len(cells)}"
 
@@ -307,6 +316,7 @@ WRITERS: dict[str, Callable[..., str]] = {  # by the first word of the marker
     "rejections": lambda _: _check_report.tabulate_rejections(),
     "accuracies": write_accuracies,
     "narrow_ring": _write_narrow_ring,
+    "ring_setups": _write_ring_setups,
     "agreement": write_agreement,
     "effects": write_effects,
     "parts": write_parts,
