@@ -98,6 +98,12 @@ def test_the_tolerance_is_three_times_the_distance_between_seeds(offset, verdict
     assert not _distances.measure_seeds(frames.where(frames.runs.index < 2))
 
 
+def test_seeds_that_were_added_after_a_miss_do_not_widen_the_tolerance():
+    frames = record.to_frames(_check.load_shipped())
+    planned = frames.where((frames.column("model.name") == "resnet18_8") | (frames.column("seed") == 0))
+    assert _check.measure_shipped_seeds() == _distances.measure_seeds(planned) != _distances.measure_seeds(frames)
+
+
 def test_each_point_is_told_once():
     shipped = next(one for one in _check.load_shipped() if one.run.get("guess") == "global")
     commentary = _check.Commentary(shipped.run)

@@ -19,8 +19,10 @@ from unlocked.settings import flatten
 from unlocked.store import archive
 from unlocked.store._unfinished import BESIDE
 from unlocked.store.record import Record, to_frames
+from unlocked.vision.networks import NETWORKS
 
 FIGURES = tuple(f"forward_gradient_figure_{number}" for number in (3, 4, 5, 6, 8, 9))  # those over the training
+POOLED = "resnet18_8"  # seeds of the other net were added because of a miss, and must not widen the tolerance
 
 
 def is_published(run: Run, items: Iterable[str]) -> bool:
@@ -38,12 +40,13 @@ def load_shipped(also: str = "") -> list[Record]:
         return []
     readers = read_runs(table)["items"].fillna("").str.split()
     packed = {one.run_id: one for pack in _shipped.list_packs(table) for one in archive.read_as_trained(pack, Path())}
-    return [packed[name] for name, items in readers.items() if also in items or is_published(packed[name].run, items)]
+    found = [packed[name] for name, items in readers.items() if also in items or is_published(packed[name].run, items)]
+    return sorted(found, key=lambda one: NETWORKS[one.run["model.name"]].blocks)
 
 
 @functools.cache
 def measure_shipped_seeds() -> dict[tuple[str, int], float]:
-    return _distances.measure_seeds(to_frames(load_shipped()))
+    return _distances.measure_seeds(to_frames(one for one in load_shipped() if one.run["model.name"] == POOLED))
 
 
 def pair_points(history: pd.DataFrame, run: Run) -> pd.DataFrame:
