@@ -169,28 +169,27 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
 @pytest.mark.slow
 @pytest.mark.parametrize("short", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_the_page_on_own_methods_can_be_followed(short: bool, site: Path, tmp_path: Path) -> None:
-    """The commands are run as they are written. With `short`, the installed scale has fewer steps and evaluations."""
+    """The commands are run as they are written. With `short`, only that for gossip is, and with fewer steps."""
     if short:
         quick = site / "unlocked/shipped/configs/scales/quick.yaml"
         scale = yaml.safe_load(quick.read_text())
         scale["acid"]["large"]["epochs"] = 1
         scale["acid"]["training"]["evaluation"]["points"] = 2
-        scale["forward_gradient"]["training"]["optim"]["epochs"] = 0.2
-        scale["forward_gradient"]["training"]["evaluation"]["points"] = 1
         quick.write_text(yaml.safe_dump(scale, sort_keys=False))
     for path in (ROOT / "examples").glob("my_*.py"):
         assert len(path.read_text().splitlines()) <= 30
         shutil.copy(path, tmp_path)
-    page = (ROOT / "docs" / "own_method.md").read_text()
-    script = "\n".join([f'unlocked() {{ "{sys.executable}" -P -m unlocked "$@"; }}', *page.split("```")[1::2]])
+    forward, gossip = (ROOT / "docs" / "own_method.md").read_text().split("```")[1::2]
+    script = "\n".join([f'unlocked() {{ "{sys.executable}" -P -m unlocked "$@"; }}', "" if short else forward, gossip])
     environment = {key: value for key, value in os.environ.items() if not key.startswith("WANDB_")}
     environment["PYTHONPATH"] = str(site)
     done = subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    assert re.findall(r"chosen: (\d+) runs", done.stderr) == ["2", "2", "6"]
+    runs = [int(count) for count in re.findall(r"chosen: (\d+) runs", done.stderr)]
+    assert runs == ([6] if short else [2, 2, 6])
     assert "no fingerprint" not in done.stderr
-    assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == 10
-    for name in ("report.html", "wandb_report_forward_gradient.json"):
+    assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == sum(runs)
+    for name in () if short else ("report.html", "wandb_report_forward_gradient.json"):
         assert "‡ direct feedback alignment" in (tmp_path / "results" / "quick" / name).read_text()
     report = (tmp_path / "results/quick/wandb_report_acid.json").read_text()
     assert re.search(r"but method=quasi_global \S+ options.beta=0.8\. Paired difference .*?\] \(2 seeds\)", report)

@@ -153,7 +153,7 @@ def test_the_target_plans_one_run_and_refuses_small_ones(tmp_path):
     assert "whose curves are not published" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_empty_folder_draws_the_shipped_runs_of_the_papers_size(tmp_path):
     done = finish(snakemake("gallery", settings=("scale=paper", "reuse=shipped")), tmp_path)
     assert done.returncode == 0, done.stderr
