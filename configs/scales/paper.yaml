@@ -62,7 +62,14 @@ forward_gradient:
   tangents: 64
   large: { data: imagenet32, width: 1.0, auxiliaries: [cnn, mlp, linear], guesses: [ntk, fixed_ntk, local] }
   recipes: true
-  adjustments: [{ when: { span: true }, use: { span_cutoff: released } }]
+  adjustments:
+    - { when: { span: true }, use: { span_cutoff: released } }
+    # The paper's mlp has 1024 units. In 16 blocks the released code halves them, which misses figure 8 (docs/check.md).
+    - when: &mlp { auxiliary: mlp, model.name: resnet18_16, model.auxiliary_width: null, model.width: 1 }
+      use: { model.auxiliary_width: 2 }
+    - { when: { <<: *mlp, model.width: 0.5 }, use: { model.auxiliary_width: 1 } }
+    - { when: { <<: *mlp, model.width: 2 }, use: { model.auxiliary_width: 4 } }
+    - { when: { <<: *mlp, model.width: 4 }, use: { model.auxiliary_width: 8 } }
   data_sets:
     cifar100: { data.name: cifar100 }
     fashion_mnist: { data.name: fashion_mnist }

@@ -20,6 +20,7 @@ from unlocked.report import _check, build
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import integrity, record
 from unlocked.training import runner
+from unlocked.vision import auxiliary, blocks
 
 LOCAL = {"model.name": "resnet18_8", "target": "global", "guess": "local", "auxiliary": "cnn", "space": "activity"}
 TINY = {"paper": "forward_gradient", "data.name": "digits", "data.train_limit": 96, "data.test_limit": 16}
@@ -85,6 +86,15 @@ def test_every_published_curve_over_time_has_a_run():
     published = _curves.read_published()
     assert found == {*published.dropna(subset="step")["curve"]}
     assert published["curve"].nunique() == 144
+
+
+def test_every_mlp_has_the_papers_units():
+    runs = (run for run in read_plan("paper").runs.values() if run.get("auxiliary") == "mlp")
+    for model in {replace(run.model, stem="small") for run in runs}:
+        with torch.device("meta"):
+            net = blocks.build(model.name, width=model.width)
+            heads = auxiliary.build_all("mlp", net, classes=10, width=model.auxiliary_width)
+        assert heads[0][-1].in_features == 1024 * model.width
 
 
 @pytest.mark.parametrize(("offset", "verdict"), [(0.042, "agrees"), (-0.043, "differs"), (np.nan, "differs")])

@@ -75,7 +75,7 @@ class BlockNet(Model):
     )
     auxiliary_width: float | None = setting(
         None,
-        "factor on the hidden channels (cnn) or units (mlp) of auxiliary nets and probes; 1: the paper's; null: width",
+        "factor on the hidden channels (cnn) or units (mlp) of auxiliary nets and probes; 1: as released; null: width",
         above=0,
         most=64,
         later=True,
