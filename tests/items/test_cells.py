@@ -56,6 +56,7 @@ def test_the_paper_scale_trains_every_cell_of_forward_gradients():
         runs = [flatten(plan.runs[name].identity()) for name in cell.runs]
         assert [run["seed"] for run in runs] == list(range(cell.repeats or 1)), cell
         data = cell.settings["data.name"]
+        is_halved = matches(cell.settings, {"auxiliary": "mlp", "model.name": "resnet18_16"})  # by the released code
         recipe = {
             "optim.momentum": 0.9,
             "optim.weight_decay": 5e-4,
@@ -65,7 +66,7 @@ def test_the_paper_scale_trains_every_cell_of_forward_gradients():
             "optim.step_every": [20, 30] if data == "imagenet32" else 30,
             "data.augmentation": {"fashion_mnist": "none", "imagenette": None}.get(data, "crop_flip"),
             "model.stem": "original" if data == "imagenette" else "small",
-            "model.auxiliary_width": None,
+            "model.auxiliary_width": 2 * cell.settings["model.width"] if is_halved else None,
         }
         assert all(matches(run, {**cell.settings, **recipe}) for run in runs), cell
 
