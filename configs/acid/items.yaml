@@ -281,6 +281,20 @@ small_images:
         rate: [1.0, 2.0]
     - grid: { <<: *small_gossip, method: acid, rate: 1.0 }
     - grid: { <<: *small, method: allreduce, seed: 0 }
+stored_gradients:
+  kind: figure
+  over_time: true
+  title: the large ring with gradients taken where the released code takes them
+  caption: >
+    Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
+    in the legend. Lines show the mean over seeds, bands the range. A gradient of A²CiD² sees its worker's averagings,
+    but not the mixing of its own step. The baseline does not mix.
+  build: unlocked.papers.acid.items.figures._draw_narrow_ring
+  panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
+  on_request: true
+  needs:
+    - grid: &unmixed { method: baseline, graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
+    - grid: { <<: *unmixed, method: acid, rate: 1.0, gradient_read: stored }
 graphs:
   kind: figure
   title: communication graphs and their constants

@@ -63,6 +63,11 @@ acid:
     figure_3: { <<: *scale_model, needs: [{ grid: { <<: *large_ring, method: baseline, graph: complete, seed: 0 } }] }
     figure_4: *scale_model
     figure_5: *scale_model
+    stored_gradients:
+      <<: *scale_model
+      needs:
+        - grid: { <<: *large_ring, method: baseline, rate: [1.0, 2.0] }
+        - grid: { <<: *large_ring, method: acid, gradient_read: stored }
     table_5: { <<: *large, note: "" }
     table_6:
       <<: *perceptron

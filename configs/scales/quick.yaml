@@ -47,6 +47,7 @@ acid:
         - grid: { method: allreduce, workers: "${acid.largest}" }
         - grid: { method: baseline, graph: ring, workers: "${acid.largest}", rate: [1.0, 2.0] }
         - grid: { method: acid, graph: ring, workers: "${acid.largest}", rate: 1.0 }
+    stored_gradients: { on_request: false }
     conditions: { note: "Thinned: all workers draw from the whole data set." }
     gap_to_allreduce:
       note: "Thinned: two communication rates."

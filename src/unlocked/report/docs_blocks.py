@@ -188,6 +188,7 @@ def _write_ring_setups(scales: Scales) -> str:
     """Return the claims on the large ring, judged by the scale model and by the paper's recipe on small images."""
     setups = {
         "scale model": _ring.gather_evidence(scales[MANUAL_SCALE], "acid_figure_1"),
+        "scale model with `stored`": _ring.gather_evidence(scales[MANUAL_SCALE], "acid_stored_gradients"),
         "small images": _ring.gather_evidence(_read_partial("paper"), "acid_small_images"),
     }
     return _ring.tabulate_setups(scales[MANUAL_SCALE].plan.claims, setups)
