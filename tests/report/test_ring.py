@@ -39,3 +39,10 @@ def test_a_seed_that_lacks_a_method_does_not_count(sources, monkeypatch):
     table = tabulate(sources, "acid_figure_1")
     assert table.count(claims.FEW_SEEDS) == 4
     assert "|seeds||2|" in table
+
+
+@pytest.mark.parametrize("name", _ring.CLAIMS)
+def test_a_setup_judges_a_whole_claim_as_the_verdicts_do(sources, name):
+    parts = _ring.judge_deciding_parts(sources.plan.claims[name], _ring.gather_evidence(sources, "acid_figure_1"))
+    shipped = claims.read(sources.verdicts).set_index("id").loc[name, "claim_verdict"]
+    assert {part["claim_verdict"] for part in parts} == {*shipped}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from unlocked.analysis import claims
 from unlocked.analysis.statistics import Evidence, over_seeds
@@ -29,12 +30,19 @@ def measure_closed_gap(evidence: Evidence) -> float:
     return 100 * (baseline - accelerated) / (baseline - doubled)
 
 
+def judge_deciding_parts(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
+    """Return the parts that decide a claim, as in the table of verdicts."""
+    parts = [part for part in claims.judge_claim(claim, evidence) if not part["limit"]]
+    verdict = claims.combine_verdicts(part["verdict"] for part in parts)
+    return [part | {"claim_verdict": verdict} for part in parts]
+
+
 def _judge_setup(ring_claims: Iterable[Claim], evidence: Evidence) -> dict[tuple[str, str], str]:
     """Return effects with their verdicts, by what is measured and what is claimed."""
     if evidence.frames.runs.empty:
         return {}
     cells = {}
-    for part in (part for claim in ring_claims for part in claims.judge_claim(claim, evidence) if not part["limit"]):
+    for part in (part for claim in ring_claims for part in judge_deciding_parts(claim, evidence)):
         effect = claims.interval_text(part["effect"], part["low"], part["high"], part["threshold"])
         cells[part["statistic"].partition(", n = ")[0], part["threshold"]] = f"{effect}: {part['verdict']}"
     gap = over_seeds(measure_closed_gap, False, evidence)

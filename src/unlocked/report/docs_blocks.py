@@ -92,9 +92,14 @@ def name_claim(name: str, sources: Sources) -> str:
     return topic + " (MLP)" * (nets == {"mlp"} and name not in UNTRAINED)
 
 
+def _stress_refusal(outcome: str) -> str:
+    return f"**{outcome}**" if outcome == OUTCOMES[NOT_SUPPORTED] else outcome
+
+
 def _write_outcomes(scales: Scales) -> str:
     """Return the README's table: the papers' claims in a few words, with the verdict on each data set."""
     judged = {scale: read_claims(scales[scale]) for scale in DATA}
+    small_images = _ring.gather_evidence(_read_partial("paper"), "acid_small_images")
     rows = []
     for key, paper in PAPERS.items():
         rows.append([f"**{paper.short}**", *[""] * len(DATA)])
@@ -104,7 +109,10 @@ def _write_outcomes(scales: Scales) -> str:
                 outcome = name_outcome(judged[scale][name])
                 outcome = COMPUTED if name in UNTRAINED and outcome == OUTCOMES[SUPPORTED] else outcome
                 net = name_claim(name, scales[scale]).removeprefix(TOPICS[name])
-                row.append((f"**{outcome}**" if outcome == OUTCOMES[NOT_SUPPORTED] else outcome) + net)
+                row.append(_stress_refusal(outcome) + net)
+            if name in _ring.CLAIMS:
+                parts = _ring.judge_deciding_parts(scales[MANUAL_SCALE].plan.claims[name], small_images)
+                row[1] += f" (scale model); {_stress_refusal(name_outcome(parts))} (small images)"
             rows.append(row)
     return format_table(["claim", *(f"on {title}" for title in DATA.values())], rows)
 

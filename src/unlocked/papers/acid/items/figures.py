@@ -74,7 +74,7 @@ def _draw_narrow_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
     figure, axes = style.new(1, 2, height=2.5)
     panels = [(ax, metric, "epoch") for ax, metric in zip(axes, _LOSS_AND_ACCURACY, strict=True)]
     draw_curves(numbers, panels, ["method", "rate"], choose_look)
-    axes[0].set(xlabel=EPOCHS, ylabel=LOSS, yscale="log")
+    axes[0].set(xlabel=EPOCHS, ylabel=LOSS)
     axes[1].set(xlabel=EPOCHS, ylabel="test accuracy of the average (%)")
     style.percent(axes[1])
     where = f"{numbers['workers'].max()} workers"
