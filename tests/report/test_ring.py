@@ -1,5 +1,7 @@
 """Tests the manual's table of the claims on the large ring."""
 
+import re
+
 import pytest
 
 from scales import read_plan
@@ -23,7 +25,7 @@ def test_the_scale_model_has_the_shipped_verdicts_beside_a_setup_without_runs(so
     assert len(deciding) == 4
     for parts in claims.by_claim(deciding):
         for part in parts:
-            assert f"|{part['threshold']}|not run|{part['interval']}: {part['verdict']}|" in table
+            assert f"|{part['threshold']}|not run|{part['interval']}, 3 seeds: {part['verdict']}|" in table
 
 
 def test_the_closed_gap_is_the_mean_of_the_seeds_shares(sources):
@@ -33,12 +35,17 @@ def test_the_closed_gap_is_the_mean_of_the_seeds_shares(sources):
     assert f"|100|{100 - 100 * left.mean():.3g} [" in tabulate(sources, "acid_figure_1")
 
 
-def test_a_seed_that_lacks_a_method_does_not_count(sources, monkeypatch):
+@pytest.mark.parametrize(
+    ("lacking", "seeds"),
+    [("baseline-ring-n64-r1", "22332"), ("baseline-ring-n64-r2", "33222"), ("acid-ring-n64-r1", "22222")],
+)
+def test_a_seed_counts_in_the_rows_whose_methods_it_has(sources, monkeypatch, lacking, seeds):
     gather = Sources.gather
-    monkeypatch.setattr(Sources, "gather", lambda own, names: gather(own, names[1:]))
+    missing = next(name for name in sources.plan.item("acid_figure_1").runs if name.startswith(lacking))
+    monkeypatch.setattr(Sources, "gather", lambda own, names: gather(own, [name for name in names if name != missing]))
     table = tabulate(sources, "acid_figure_1")
-    assert table.count(claims.FEW_SEEDS) == 4
-    assert "|seeds||2|" in table
+    assert re.findall(r", (\d) seeds", table) == [*seeds]
+    assert table.count("seeds: ") == table.count("3 seeds: ") == seeds[:4].count("3")
 
 
 @pytest.mark.parametrize("name", _ring.CLAIMS)

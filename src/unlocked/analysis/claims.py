@@ -148,7 +148,7 @@ def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) 
 
 
 def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
-    """Judge a claim; returns one dictionary per part, with those `COLUMNS` that describe parts."""
+    """Judge a claim; returns one dictionary per part, with those `COLUMNS` that describe parts, and `claim_verdict`."""
     effects = {name: effect_of(part, evidence, claim.more_seeds) for name, part in claim.parts.items()}
     alone = {name: effects[name][0].outside(*bounds(part)) for name, part in claim.parts.items()}
     must_hold = [name for name, part in claim.parts.items() if not part.limit]
@@ -166,7 +166,8 @@ def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
         finding = printed.judge_part(part, claim.cells, *bounds(part))
         about |= {f"printed_{key}": value for key, value in vars(finding).items()}
         rows.append(about | {"printed_refusal": " ".join(part.printed.refused.split())})
-    return rows
+    whole = combine_verdicts(row["verdict"] for row in rows if not row["limit"])
+    return [row | {"claim_verdict": whole} for row in rows]
 
 
 def explain_result(effect: Effect, part: Part, corrected: bool) -> str:
@@ -188,7 +189,6 @@ def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
         parts = judge_claim(claim, Evidence.of(claim.runs, frames))
         about = {"id": name, "conditions": conditions(claim)}
         about |= {key: getattr(own, key) for key in ("paper", "kind", "claim", "source")}
-        about["claim_verdict"] = combine_verdicts(part["verdict"] for part in parts if not part["limit"])
         theirs = (part["printed_verdict"] for part in parts if not part["limit"])
         about["claim_printed_verdict"] = min(theirs, key=printed.WORST_FIRST.index)
         rows += [about | part for part in parts]

@@ -2,26 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from unlocked._utils.units import plural
 from unlocked.analysis import claims
-from unlocked.analysis.statistics import Evidence, over_seeds
+from unlocked.analysis.statistics import Evidence, Settings, over_seeds
 from unlocked.planning.plan import Claim
 from unlocked.report.markdown import format_table
 from unlocked.report.sources import Sources
 
-CLAIMS = ("A7", "A2")
-METHODS = ({"method": "baseline", "rate": 1}, {"method": "acid", "rate": 1}, {"method": "baseline", "rate": 2})
+BASELINE = {"method": "baseline", "rate": 1}
+ACID = {"method": "acid", "rate": 1}
+DOUBLED = {"method": "baseline", "rate": 2}
+METHODS = (BASELINE, ACID, DOUBLED)
+CLAIMS = {"A7": (BASELINE, ACID), "A2": (ACID, DOUBLED)}  # with the methods that each compares
 GAP = "share of the gap in training loss that A²CiD² closes (%)"
 
 
 def gather_evidence(sources: Sources, item: str) -> Evidence:
-    """Return an item's finished runs on the ring, of the seeds that have all `METHODS`."""
+    """Return an item's finished runs."""
     frames, _ = sources.gather(sources.plan.item(item).runs)
-    frames = frames.where(frames.column("graph") == "ring")
-    seeds = frames.column("seed")
-    return Evidence(frames.where(seeds.map(seeds.value_counts()) == len(METHODS)))
+    return Evidence(frames)
+
+
+def _keep_paired(evidence: Evidence, methods: Sequence[Settings]) -> Evidence:
+    """Return the runs of those seeds that have all these methods."""
+    frames = evidence.frames
+    seeds = set.intersection(*(set(frames.select(**method).column("seed")) for method in methods))
+    return Evidence(frames.where(frames.column("seed").isin(seeds)))
 
 
 def measure_closed_gap(evidence: Evidence) -> float:
@@ -31,22 +40,26 @@ def measure_closed_gap(evidence: Evidence) -> float:
 
 
 def judge_deciding_parts(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
-    """Return the parts that decide a claim, as in the table of verdicts."""
-    parts = [part for part in claims.judge_claim(claim, evidence) if not part["limit"]]
-    verdict = claims.combine_verdicts(part["verdict"] for part in parts)
-    return [part | {"claim_verdict": verdict} for part in parts]
+    """Return the parts that decide one of the `CLAIMS`, as in the table of verdicts."""
+    return [part for part in claims.judge_claim(claim, _keep_paired(evidence, CLAIMS[claim.id])) if not part["limit"]]
+
+
+def _format_effect(value: float, low: float, high: float, seeds: int, threshold: str = "") -> str:
+    return f"{claims.interval_text(value, low, high, threshold)}, {plural(seeds, 'seed')}"
 
 
 def _judge_setup(ring_claims: Iterable[Claim], evidence: Evidence) -> dict[tuple[str, str], str]:
-    """Return effects with their verdicts, by what is measured and what is claimed."""
-    if evidence.frames.runs.empty:
+    """Return effects with their seeds and verdicts, by what is measured and what is claimed."""
+    complete = _keep_paired(evidence, METHODS)
+    if complete.frames.runs.empty:
         return {}
     cells = {}
     for part in (part for claim in ring_claims for part in judge_deciding_parts(claim, evidence)):
-        effect = claims.interval_text(part["effect"], part["low"], part["high"], part["threshold"])
-        cells[part["statistic"].partition(", n = ")[0], part["threshold"]] = f"{effect}: {part['verdict']}"
-    gap = over_seeds(measure_closed_gap, False, evidence)
-    return cells | {(GAP, "100"): claims.interval_text(gap.value, gap.low, gap.high), ("seeds", ""): str(gap.n)}
+        effect = _format_effect(part["effect"], part["low"], part["high"], part["n"], part["threshold"])
+        verdict = "" if part["verdict"] == claims.FEW_SEEDS else f": {part['verdict']}"
+        cells[part["statistic"].partition(", n = ")[0], part["threshold"]] = effect + verdict
+    gap = over_seeds(measure_closed_gap, False, complete)
+    return cells | {(GAP, "100"): _format_effect(gap.value, gap.low, gap.high, gap.n)}
 
 
 def tabulate_setups(known: Mapping[str, Claim], setups: Mapping[str, Evidence]) -> str:

@@ -17,6 +17,7 @@ import pandas as pd
 from unlocked._utils.units import plural
 from unlocked.analysis import claims
 from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
+from unlocked.analysis.statistics import Evidence
 from unlocked.items.agreement import correlate_ranks, list_orderings
 from unlocked.items.context import data_titles
 from unlocked.items.table import NONE
@@ -99,7 +100,6 @@ def _stress_refusal(outcome: str) -> str:
 def _write_outcomes(scales: Scales) -> str:
     """Return the README's table: the papers' claims in a few words, with the verdict on each data set."""
     judged = {scale: read_claims(scales[scale]) for scale in DATA}
-    small_images = _ring.gather_evidence(_read_partial("paper"), "acid_small_images")
     rows = []
     for key, paper in PAPERS.items():
         rows.append([f"**{paper.short}**", *[""] * len(DATA)])
@@ -111,7 +111,7 @@ def _write_outcomes(scales: Scales) -> str:
                 net = name_claim(name, scales[scale]).removeprefix(TOPICS[name])
                 row.append(_stress_refusal(outcome) + net)
             if name in _ring.CLAIMS:
-                parts = _ring.judge_deciding_parts(scales[MANUAL_SCALE].plan.claims[name], small_images)
+                parts = _ring.judge_deciding_parts(scales[MANUAL_SCALE].plan.claims[name], _gather_small_images())
                 row[1] += f" (scale model); {_stress_refusal(name_outcome(parts))} (small images)"
             rows.append(row)
     return format_table(["claim", *(f"on {title}" for title in DATA.values())], rows)
@@ -181,6 +181,11 @@ def _read_partial(scale: str) -> Sources:
     return Sources(Plan(scale), Path(os.devnull), PARTIAL)
 
 
+@functools.cache
+def _gather_small_images() -> Evidence:
+    return _ring.gather_evidence(_read_partial("paper"), "acid_small_images")
+
+
 def _write_narrow_ring(_: Scales) -> str:
     """Return the shipped runs of the ring at the scale `paper`, beside the published accuracies."""
     sources = _read_partial("paper")
@@ -197,7 +202,7 @@ def _write_ring_setups(scales: Scales) -> str:
     setups = {
         "scale model": _ring.gather_evidence(scales[MANUAL_SCALE], "acid_figure_1"),
         "scale model with `stored`": _ring.gather_evidence(scales[MANUAL_SCALE], "acid_stored_gradients"),
-        "small images": _ring.gather_evidence(_read_partial("paper"), "acid_small_images"),
+        "small images": _gather_small_images(),
     }
     return _ring.tabulate_setups(scales[MANUAL_SCALE].plan.claims, setups)
 
