@@ -262,8 +262,8 @@ small_images:
   title: the large ring with small images and a narrow net
   caption: >
     Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
-    in the legend. Lines show the mean over seeds, bands the range; all-reduce has one seed. Only the pixels and the
-    width differ from the scale's recipe. This setup was chosen after a first look at its results with one seed.
+    in the legend. Lines show the mean over seeds, bands the range; a line without a band has one seed. Only the pixels
+    and the width differ from the scale's recipe. This setup was chosen after a first look at its results with one seed.
   build: unlocked.papers.acid.items.figures._draw_narrow_ring
   panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
   on_request: true
