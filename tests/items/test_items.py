@@ -311,6 +311,15 @@ def test_the_narrow_ring_has_our_accuracies_and_the_published_ones(of):
     assert f"CIFAR-10: {quoted}." in context.caption
 
 
+def test_an_unfinished_seed_does_not_bear_the_accuracy_of_the_finished_ones(of):
+    context = of("acid_narrow_ring")
+    finished = made(context)
+    begun = finished.numbers.query("method == 'acid'").assign(unfinished="seed 9 at epoch 1 of 2")
+    both = made(dataclasses.replace(context, numbers=pd.concat([finished.numbers, begun])))
+    before, after = ({text.get_text() for text in figure.canvas.legends[0].texts} for figure in (finished, both))
+    assert after == before | {"A²CiD² (unfinished: seed 9 at epoch 1 of 2)"}
+
+
 def test_the_narrow_ring_is_drawn_from_all_reduce_alone(of):
     context = of("acid_narrow_ring")
     alone = context.frames.select(method="allreduce")

@@ -66,14 +66,12 @@ def _draw_narrow_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
     if "unfinished" in accuracies:
         accuracies = accuracies[accuracies["unfinished"].isna()]
     last = {named(row.method, row.rate): f": {100 * row.mean:.1f} %" for row in accuracies.itertuples()}
-
-    def choose_look(method: str, rate: float) -> dict[str, Any]:
-        look = at_rate(method, rate)
-        return look | {"label": look["label"] + last.get(look["label"], "")}
-
     figure, axes = style.new(1, 2, height=2.5)
     panels = [(ax, metric, "epoch") for ax, metric in zip(axes, _LOSS_AND_ACCURACY, strict=True)]
-    draw_curves(numbers, panels, ["method", "rate"], choose_look)
+    draw_curves(numbers, panels, ["method", "rate"], at_rate)
+    for line in (*axes[0].lines, *axes[1].lines):  # those of unfinished runs have other labels, and get no value
+        label = str(line.get_label())
+        line.set_label(label + last.get(label, ""))
     axes[0].set(xlabel=EPOCHS, ylabel=LOSS)
     axes[1].set(xlabel=EPOCHS, ylabel="test accuracy of the average (%)")
     style.percent(axes[1])
