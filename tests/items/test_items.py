@@ -315,7 +315,7 @@ def test_an_unfinished_seed_does_not_bear_the_accuracy_of_the_finished_ones(of):
     context = of("acid_narrow_ring")
     finished = made(context)
     begun = finished.numbers.query("method == 'acid'").assign(unfinished="seed 9 at epoch 1 of 2")
-    both = made(dataclasses.replace(context, numbers=pd.concat([finished.numbers, begun])))
+    both = made(dataclasses.replace(context, numbers=pd.concat([finished.numbers, begun], ignore_index=True)))
     before, after = ({text.get_text() for text in figure.canvas.legends[0].texts} for figure in (finished, both))
     assert after == before | {"A²CiD² (unfinished: seed 9 at epoch 1 of 2)"}
 
