@@ -128,7 +128,7 @@ def is_within_margin(effect: Effect, part: Part) -> bool:
 
 def combine_verdicts(verdicts: Iterable[str]) -> str:
     """Return a claim's verdict, which is the worst verdict of its parts."""
-    return min(verdicts, key=WORST_FIRST.index)
+    return min(verdicts, key=WORST_FIRST.index, default=NOT_RUN)
 
 
 def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) -> tuple[Effect, str | None]:
