@@ -562,6 +562,11 @@ def test_a_claim_is_the_sum_of_its_parts() -> None:
     assert claims.combine_verdicts([NO_DIFFERENCE, SUPPORTED, INCONCLUSIVE]) == NO_DIFFERENCE
 
 
+def test_limits_alone_give_a_claim_no_verdict() -> None:
+    (part,) = judge(pairs((1.0, 1.13), (1.0, 1.28), (1.0, 1.2)), limit=True)
+    assert (part["verdict"], part["claim_verdict"]) == (NOT_SUPPORTED, NOT_RUN)
+
+
 def test_where_one_part_can_decide_its_chance_is_corrected() -> None:
     """One failing part refutes a claim, so with two parts the p-values for failing are doubled.
 

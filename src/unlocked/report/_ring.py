@@ -12,11 +12,8 @@ from unlocked.planning.plan import Claim
 from unlocked.report.markdown import format_table
 from unlocked.report.sources import Sources
 
-BASELINE = {"method": "baseline", "rate": 1}
-ACID = {"method": "acid", "rate": 1}
-DOUBLED = {"method": "baseline", "rate": 2}
-METHODS = (BASELINE, ACID, DOUBLED)
-CLAIMS = {"A7": (BASELINE, ACID), "A2": (ACID, DOUBLED)}  # with the methods that each compares
+METHODS = ({"method": "baseline", "rate": 1}, {"method": "acid", "rate": 1}, {"method": "baseline", "rate": 2})
+CLAIMS = ("A7", "A2")
 GAP = "share of the gap in training loss that A²CiD² closes (%)"
 
 
@@ -41,7 +38,9 @@ def measure_closed_gap(evidence: Evidence) -> float:
 
 def judge_deciding_parts(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
     """Return the parts that decide one of the `CLAIMS`, as in the table of verdicts."""
-    return [part for part in claims.judge_claim(claim, _keep_paired(evidence, CLAIMS[claim.id])) if not part["limit"]]
+    deciding = [part for part in claim.parts.values() if not part.limit]
+    compared = [{"rate": 1, **part.arguments[side]} for part in deciding for side in ("of", "to")]
+    return [part for part in claims.judge_claim(claim, _keep_paired(evidence, compared)) if not part["limit"]]
 
 
 def _format_effect(value: float, low: float, high: float, seeds: int, threshold: str = "") -> str:
