@@ -51,7 +51,6 @@ acid:
     strength_theory: *three_runs
     stability: *three_runs
     released_code: *three_runs
-    small_images: { note: "The schedule raises the learning rate to 32 times the value below." }
     learning_rate_conditions: { seeds: 1, note: "One seed." }
 forward_gradient:
   about: the paper's data sets and networks

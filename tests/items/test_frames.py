@@ -11,6 +11,7 @@ from unlocked.items import latex, measures, style
 from unlocked.items.context import Context, data_titles, facts, note_of_copies, note_of_rate
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table, mean_deviation, number, tabulate
+from unlocked.optim import large_batch_factor
 from unlocked.papers.acid.items.tables import between_gradients
 
 COLUMNS = ["run", "step", "epoch", "virtual_time", "wall_time", "metric", "index", "value"]
@@ -244,3 +245,13 @@ def test_a_caption_names_the_learning_rate_that_all_runs_share() -> None:
     for rates, note in (([0.05, None, 0.05], " Learning rate: 0.05."), ([0.05, 0.15], ""), ([None], ""), ([], "")):
         assert note_of_rate(pd.DataFrame({"optim.lr": rates})) == note
     assert note_of_rate(pd.DataFrame()) == ""
+
+
+def test_a_caption_names_the_rate_that_the_schedule_for_large_batches_reaches() -> None:
+    runs = pd.DataFrame(
+        {"workers": [64, 16], "optim.lr": 0.1, "optim.batch_size": 128, "optim.schedule": "large_batch"}
+    )
+    peak = 0.1 * large_batch_factor(10, 300, epochs=300, batch_size=128, workers=64, milestones=[0.5])
+    assert note_of_rate(runs[:1]) == f" Learning rate after the warm-up: {peak:g}."
+    assert note_of_rate(runs) == " Learning rate after the warm-up: 0.1 × workers × batch size / 256."
+    assert note_of_rate(runs.assign(**{"optim.schedule": "constant"})) == " Learning rate: 0.1."

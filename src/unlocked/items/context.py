@@ -111,7 +111,13 @@ def data_titles(runs: pd.DataFrame) -> str:
 def note_of_rate(runs: pd.DataFrame) -> str:
     """Return a sentence for captions with the learning rate; empty unless all runs share one."""
     rates = runs.get("optim.lr", pd.Series(dtype=float)).dropna().unique()
-    return f" Learning rate: {rates[0]:g}." if len(rates) == 1 else ""
+    if len(rates) != 1:
+        return ""
+    if set(runs.get("optim.schedule", pd.Series(dtype=str)).dropna()) != {"large_batch"}:
+        return f" Learning rate: {rates[0]:g}."
+    images = (runs["workers"] * runs["optim.batch_size"]).dropna().unique()
+    peak = f"{rates[0] * images[0] / 256:.3g}" if len(images) == 1 else f"{rates[0]:g} × workers × batch size / 256"
+    return f" Learning rate after the warm-up: {peak}."
 
 
 def note_of_copies(runs: pd.DataFrame) -> str:
