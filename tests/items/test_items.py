@@ -180,9 +180,11 @@ def test_every_item_has_its_files(small: Plan, built: dict[str, Files], name: st
     assert not values.size or np.isfinite(values).mean() > 0.5
     said = about(files)
     assert [said[key] for key in ("name", "kind", "title")] == [name, item.config.kind, item.title]
-    caption, _, rate = said["caption"].partition(" Learning rate")
+    caption, *rates = re.split(r" Learning rate(?: after the warm-up)?: ", said["caption"], maxsplit=1)
     assert caption == small.caption(item)
-    assert not rate or (item.config.kind == "figure" and float(rate.partition(": ")[2].split()[0].rstrip(".")) > 0)
+    for rate in rates:
+        assert item.config.kind == "figure"
+        assert float(rate[:-1].removesuffix(" × workers × batch size / 256")) > 0
     assert said["footer"].startswith("scale quick · ")
     assert said["facts"]["Runs"] == (str(len(item.runs)) if item.runs else "none: computed without training")
     assert set(said["facts"]) == ({"Scale", "Data", "Seeds", "Runs", "Cost"} if item.runs else {"Scale", "Runs"})
