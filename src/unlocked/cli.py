@@ -89,7 +89,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--deadline": {"type": float, "metavar": "TIME", "help": "pause at this Unix time: $(date -d '2 hours' +%%s)"},
     "--small": {**FLAG, "help": "with --out: weights in half precision, without the optimiser's momentum"},
     "--pending": {**FLAG, "help": "if an item lacks runs, write a placeholder that says so instead of failing"},
-    "run": {"metavar": "RUN", "help": "id of a finished run, or the folder of its record"},
+    "run": {"metavar": "RUN", "help": "id of a finished run, yours or shipped, or the folder of its record"},
     "--alone": {**FLAG, "help": "run in this process, not in a fork of the workflow's preloaded process"},
     "--serve": {"type": int, "metavar": "NUMBER", "help": "run commands from workflow jobs, sent to this socket"},
 }
@@ -233,9 +233,9 @@ def train(arguments: argparse.Namespace) -> None:
 def evaluate(arguments: argparse.Namespace) -> None:
     """Compute the test accuracy of a finished run again, from its weights."""
     from unlocked.planning.config import read_runtime
-    from unlocked.training._evaluation import evaluate_run, find_record, format_evaluation
+    from unlocked.training._evaluation import find_and_evaluate, format_evaluation
 
-    result = evaluate_run(find_record(arguments.run, arguments.results), read_runtime(arguments.runtime))
+    result = find_and_evaluate(arguments.run, arguments.results, read_runtime(arguments.runtime))
     print(json.dumps(result, indent=1) if arguments.json else format_evaluation(result))
 
 

@@ -13,10 +13,11 @@ from comparison import assert_same_record
 from unlocked import cli, fingerprint
 from unlocked.errors import DataError, MachineError
 from unlocked.papers.acid.training import GossipTraining
-from unlocked.planning import config
+from unlocked.planning import _shipped, config
 from unlocked.planning.plan import Plan
 from unlocked.record import load_model
 from unlocked.report import runs_table
+from unlocked.report._pending import note_restarts
 from unlocked.report.sources import Sources, read_runs
 from unlocked.store import _unfinished, integrity, record
 from unlocked.training import _pause, runner
@@ -99,6 +100,7 @@ def test_a_small_state_is_small_and_named_in_the_record(kind, share, tmp_path, a
     train(tmp_path / "there", kind, until=3)
     ended = record.load(train(tmp_path / "there", kind))
     assert [leg["from_small_state"] for leg in ended.summary["provenance"]["legs"]] == [False, True, False]
+    assert note_restarts(record.to_frames([ended]).runs).endswith("(half precision, no momentum) at epoch 2.")
     state = torch.load(exact)  # the same as the exact weights without momentum, up to rounding
     for tensor in state["training"]["buffers"].values() if kind == "forward" else [state["training"]["m"]]:
         tensor.zero_()
@@ -232,6 +234,30 @@ def test_the_weights_give_the_recorded_test_also_in_half_precision(kind, whole, 
         tested = json.loads(capsys.readouterr().out)
         assert tested["test_loss"] == pytest.approx(one.summary["metrics"]["test_loss"], rel=tolerance)
     assert tested["test_accuracy"] == tested["recorded_test_accuracy"]
+
+
+def test_a_shipped_state_can_be_finished_and_shipped_weights_are_found(tmp_path, at, monkeypatch, capsys):
+    monkeypatch.setattr(_shipped, "WEIGHTS", tmp_path / "weights")
+    pack = tmp_path / "weights" / "quick.zip"
+    name = train(tmp_path / "here", "forward", until=2).name
+    runs_table.write(at(tmp_path / "here"), pack, small=True)
+    assert cli.main(["evaluate", name, "--results", str(tmp_path / "empty")]) == 2
+    assert "is shipped unfinished (epoch 2 of 4)" in capsys.readouterr().err
+    runs_table.restore(at(tmp_path / "there"), pack)
+    folder = train(tmp_path / "there", "forward")
+    runs_table.write(at(tmp_path / "there"), pack, small=True)
+
+    def evaluate(results):
+        capsys.readouterr()
+        assert cli.main(["evaluate", name, "--results", str(tmp_path / results), "--json"]) == 0
+        tested = json.loads(capsys.readouterr().out)
+        assert tested["test_loss"] == pytest.approx(record.load(folder).summary["metrics"]["test_loss"], rel=2e-2)
+        return tested["shipped"]
+
+    assert [evaluate("empty"), evaluate("there")] == [True, False]
+    assert not (tmp_path / "empty").exists()
+    (folder / "model.safetensors").unlink()
+    assert evaluate("there")
 
 
 def test_weights_that_cannot_be_had_get_one_line(results, capsys):

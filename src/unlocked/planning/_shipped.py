@@ -14,6 +14,7 @@ UNFINISHED = "unfinished"  # a run's status
 OWN = "figures"  # in the folder of results: what was drawn there to leave the shipped files alone
 # Scales of which only a few runs are shipped. Their usual folder is the user's: git would overwrite its ignored files.
 PARTIAL = paths.FIGURES / "partial"
+WEIGHTS = paths.FIGURES / "weights"  # `<scale>.zip` packs runs with their weights or small states; not in the wheel
 
 
 def find_file(figures: Path, path: str | Path) -> Path:

@@ -1,4 +1,4 @@
-"""What tables and figures say of runs that are not finished."""
+"""What tables and figures say of runs that are not finished, or were not trained in one piece."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from unlocked.planning.plan import Item
 from unlocked.report.sources import Sources
 from unlocked.store.record import to_frames
 
-_NAMED = 4  # most runs whose progress a caption gives
+_NAMED = 4  # most runs whose progress or restarts a caption gives
 
 
 class MissingRuns(DataError):
@@ -29,6 +29,13 @@ def note_unfinished(unfinished: Mapping[str, str]) -> str:
     stages = list(dict.fromkeys(unfinished.values()))
     listed = ", ".join(stages[:_NAMED]) + (", and others" if len(stages) > _NAMED else "")
     return f" Unfinished, and in no mean or final value: {plural(len(unfinished), 'run')} ({listed})." if stages else ""
+
+
+def note_restarts(runs: pd.DataFrame) -> str:
+    """Return a sentence for a caption on the runs that went on from a small state; empty without any."""
+    restarts = runs["restarts"].dropna() if "restarts" in runs else pd.Series()
+    named = "".join(f" The run {name} {text}." for name, text in restarts.iloc[:_NAMED].items())
+    return named + f" So did {len(restarts) - _NAMED} more, at other times." * (len(restarts) > _NAMED)
 
 
 def write_placeholder(item: Item, sources: Sources) -> list[Path]:

@@ -19,7 +19,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import Item, Plan
 from unlocked.report._additions import add_methods
-from unlocked.report._pending import MissingRuns, note_unfinished
+from unlocked.report._pending import MissingRuns, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.report.sources import load_existing_records as load_existing_records
 from unlocked.settings import flatten
@@ -51,7 +51,8 @@ def gather_context(item: Item, sources: Sources) -> Context:
         raise MissingRuns(f"{lacks}: {sources.command(item.name)}")
     shown = item.showing({*frames.runs.index, *unfinished}) if item.experiments else item
     known = context(shown, plan, frames)
-    caption = known.caption + note_copies(frames.runs, others) + note_unfinished(unfinished)
+    notes = note_copies(frames.runs, others) + note_restarts(frames.runs) + note_unfinished(unfinished)
+    caption = known.caption + notes
     return replace(known, caption=caption, unfinished=unfinished, planned=len(shown.runs or item.possible_runs))
 
 

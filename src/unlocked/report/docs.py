@@ -1,4 +1,4 @@
-"""Keeps what README and manual quote of the shipped results up to date: marked passages, the gallery, one picture.
+"""Keeps what README and manual quote of the shipped results up to date: marked passages, the gallery, pictures.
 
 A passage stands between `<!-- name words -->` and `<!-- end name -->`, and is written by the function `name` of
 `docs_blocks.WRITERS`. `unlocked docs` lists what is out of date, `unlocked docs --write` updates it.
@@ -10,6 +10,7 @@ import functools
 import hashlib
 import os
 import re
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pandas as pd
@@ -17,11 +18,11 @@ from PIL import Image
 
 from unlocked._utils import paths
 from unlocked.errors import DataError
-from unlocked.items.output import draw_picture, write_text
+from unlocked.items.output import Canvas, draw_picture, write_text
 from unlocked.papers.forward_gradient.items._first_steps import draw_first_steps, list_points
 from unlocked.planning._shipped import PARTIAL, TABLE
 from unlocked.planning.plan import Plan
-from unlocked.report import _check, gallery
+from unlocked.report import _check, _full_size, gallery
 from unlocked.report.docs_blocks import DATA, WRITERS, Scales
 from unlocked.report.sources import FIGURES, SUMS, Sources
 from unlocked.store.record import to_frames
@@ -96,14 +97,19 @@ def read_page(path: Path) -> str:
     return path.read_text(encoding="utf-8") if path.is_file() else ""
 
 
-def _list_points() -> tuple[pd.DataFrame, str]:
-    """Return what the picture should show, and its checksum."""
+def _list_stale_pictures() -> Iterator[tuple[Path, Callable[[], Canvas], str]]:
+    """Yield the pictures that are out of date, each with a function that draws it and a checksum of its points."""
     points = list_points(to_frames(_check.load_shipped()).select(model__name="resnet18_8", auxiliary=["cnn", None]))
-    return points, hashlib.sha256(points.to_csv().encode()).hexdigest()
+    pictures: list[tuple[Path, Callable[[pd.DataFrame], Canvas], pd.DataFrame]] = [(PICTURE, draw_first_steps, points)]
+    if full := _full_size.load_full_size():
+        pictures.append((_full_size.PICTURE, full.draw, full.list_points()))
+    for path, draw, points in pictures:
+        if not _is_drawn(path, checksum := hashlib.sha256(points.to_csv().encode()).hexdigest()):
+            yield path, functools.partial(draw, points), checksum
 
 
-def _is_drawn(checksum: str) -> bool:
-    if not (path := paths.current_path(PICTURE)).is_file():
+def _is_drawn(path: Path, checksum: str) -> bool:
+    if not (path := paths.current_path(path)).is_file():
         return False
     with Image.open(path) as image:
         return bool(image.info.get(_POINTS) == checksum)
@@ -112,16 +118,15 @@ def _is_drawn(checksum: str) -> bool:
 def list_stale(sources: Sources) -> list[Path]:
     """Return the files that do not match the shipped results."""
     stale = [path for path, text in render_pages(sources).items() if read_page(path) != text]
-    return stale if _is_drawn(_list_points()[1]) else [*stale, PICTURE]
+    return [*stale, *(path for path, _, _ in _list_stale_pictures())]
 
 
 def update_files(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
-    texts = {path: text for path, text in render_pages(sources).items() if read_page(path) != text}
-    written = [write_text(paths.writable_path(path), text) for path, text in texts.items()]
-    points, checksum = _list_points()
-    if not _is_drawn(checksum):
-        written.append(paths.writable_path(PICTURE))
+    written = []
+    for path, draw, checksum in _list_stale_pictures():
+        written.append(paths.writable_path(path))
         written[-1].parent.mkdir(parents=True, exist_ok=True)
-        draw_picture(draw_first_steps(points), "png", {_POINTS: checksum}, written[-1])
-    return written
+        draw_picture(draw(), "png", {_POINTS: checksum}, written[-1])
+    texts = {path: text for path, text in render_pages(sources).items() if read_page(path) != text}
+    return written + [write_text(paths.writable_path(path), text) for path, text in texts.items()]

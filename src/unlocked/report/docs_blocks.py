@@ -25,7 +25,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning._shipped import PARTIAL
 from unlocked.planning.config import CONFIGS, read_yaml
 from unlocked.planning.plan import Plan
-from unlocked.report import _check_report, _ring, costs, headline
+from unlocked.report import _check_report, _full_size, _ring, costs, headline
 from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
 from unlocked.report.headline import Comparison
 from unlocked.report.markdown import format_table
@@ -207,6 +207,11 @@ def _write_ring_setups(scales: Scales) -> str:
     return _ring.tabulate_setups(scales[MANUAL_SCALE].plan.claims, setups)
 
 
+def _write_full_size(_: Scales) -> str:
+    full = _full_size.load_full_size()
+    return full.describe() if full else claims.NOT_RUN
+
+
 def _count_run(cells: pd.DataFrame) -> str:
     return f"{(cells['runs'] + cells['diverged'] > 0).sum()} of {len(cells)}"
 
@@ -324,6 +329,7 @@ def write_histories(scales: Scales, scale: str) -> str:
 
 WRITERS: dict[str, Callable[..., str]] = {  # by the first word of the marker
     "coverage": _write_coverage,
+    "full_size": _write_full_size,
     "outcomes": _write_outcomes,
     "distances": lambda _: _check_report.tabulate_distances(),
     "readings": lambda _: _check_report.tabulate_readings(),

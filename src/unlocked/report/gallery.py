@@ -18,6 +18,7 @@ from unlocked.items.table import OURS
 from unlocked.papers import PAPERS
 from unlocked.planning._shipped import OWN, PARTIAL
 from unlocked.planning.plan import Item
+from unlocked.report import _full_size
 from unlocked.report.markdown import format_item, format_table
 from unlocked.report.sources import Sources, show
 
@@ -125,6 +126,10 @@ def _render_item(item: Item, sources: Sources, figures: str) -> str:
     files = {"CSV": "csv", "LaTeX": "tex"} if item.config.kind == "table" else {"CSV": "csv", "PDF": "pdf"}
     links = [f"[{name}]({link}.{suffix})" for name, suffix in files.items() if shown["built"]]
     parts.append(" · ".join([f"`{_format_command(item.name, sources)}`", *links]))
+    if item.name == _full_size.ITEM and (full := _full_size.load_full_size()):
+        parts.append(f"**{_full_size.TITLE}.** {full.describe()}")
+        if sources.found(picture := _full_size.PICTURE.relative_to(paths.FIGURES)).is_file():
+            parts.append(f"![its accuracy over the epochs]({figures}/{picture.as_posix()})")
     return "\n\n".join(parts)
 
 

@@ -13,18 +13,19 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
+from PIL import Image
 
 from unlocked._utils import paths
 from unlocked._utils.units import human_bytes, human_time, plural
 from unlocked.analysis import claims
 from unlocked.items.context import counted, data_titles
 from unlocked.items.frames import Frames
-from unlocked.items.output import write_text
+from unlocked.items.output import DOTS, SCREEN, write_text
 from unlocked.items.table import NONE, OURS, PUBLISHED, Table
 from unlocked.papers import PAPERS
 from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS, Item, Plan
-from unlocked.report import docs, gallery, html_images
+from unlocked.report import _full_size, docs, gallery, html_images
 from unlocked.report.docs_blocks import count_parts
 from unlocked.report.sources import SHIPPED, Sources, origin_of, show
 from unlocked.settings import flatten
@@ -270,6 +271,15 @@ def _find_picture(sources: Sources) -> dict[str, Any] | None:
     return None
 
 
+def _describe_full_size() -> dict[str, Any] | None:
+    """Return the shipped run at the paper's own setting, whatever the page's scale is."""
+    if not (full := _full_size.load_full_size()):
+        return None
+    with Image.open(path := paths.current_path(_full_size.PICTURE)) as image:
+        picture = {"path": path, "width": image.width * SCREEN // DOTS}
+    return {"title": _full_size.TITLE, "text": full.describe(), "picture": picture}
+
+
 def seeds_of(names: Iterable[str], sources: Sources) -> str:
     """Return the seeds of those of the named runs that have results, e.g. `0–4`."""
     known = sources.runs.runs
@@ -337,6 +347,7 @@ def render(sources: Sources) -> str:
         scales=list(scales),
         overview=list_facts(sources, [item["own"]["built"] for group in shown.values() for item in group]),
         opening=_describe_opening(scales, sources),
+        full_size=_describe_full_size(),
         matrix=matrix,
         claims=_group_claims(matrix, scales),
         sections={paper: _split_items(shown[paper], sources.items(paper)) for paper in PAPERS},

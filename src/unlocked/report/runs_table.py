@@ -182,7 +182,8 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     if not first.is_file():
         raise DataError(f"{first}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
     outcomes: dict[str, str] = {}
-    for pack in reversed(sources.packs if path == SHIPPED else [first]):
+    weights = filter(Path.is_file, [_shipped.WEIGHTS / f"{plan.scale.name}.zip"])
+    for pack in reversed([*sources.packs, *weights] if path == SHIPPED else [first]):
         outcomes = _travel.restore_runs(pack, sources.results) | outcomes
     made = [name for name, outcome in outcomes.items() if outcome in (_travel.RESTORED, _travel.CONTINUABLE)]
     parts = [f"{plural(len(made), 'run')} of {first} restored in {sources.results}"]

@@ -43,6 +43,7 @@ HISTORY = {
     "index": "int64",  # worker or block; -1 for metrics of the whole run
     "value": "float64",
 }
+SMALL_STATE = "a small state (half precision, no momentum)"
 
 
 @dataclass(frozen=True)
@@ -82,6 +83,20 @@ class Record:
         legs = self.summary["provenance"].get("legs", ())
         return ", ".join(dict.fromkeys(filter(None, (leg["device"] for leg in legs)))) or self.run.device
 
+    @property
+    def restarts(self) -> list[float]:
+        """The epochs at which the training went on from a small state; the steps, if it has no epochs."""
+        epochs = self.run.get("optim.epochs")
+        per_step = epochs / _unfinished.count_gradients(self.run) if epochs else 1
+        legs = self.summary["provenance"].get("legs", ())
+        return [leg["steps"][0] * per_step for leg in legs if leg["from_small_state"]]
+
+    def describe_restarts(self) -> str:
+        """Return e.g. `went on from a small state (...) at epoch 12.5, 40`; empty if the training never did."""
+        unit = "epoch" if self.run.get("optim.epochs") else "step"
+        listed = ", ".join(f"{round(place, 2):g}" for place in self.restarts)
+        return f"went on from {SMALL_STATE} at {unit} {listed}" if listed else ""
+
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""
         rows = self.history
@@ -106,6 +121,7 @@ class Record:
             "status": summary["status"],
             "diverged": self.diverged,
             **({UNFINISHED: self.unfinished} if self.unfinished else {}),
+            **({"restarts": self.describe_restarts()} if self.restarts else {}),
             **{name: math.nan if value is None else value for name, value in summary["metrics"].items()},
             **{f"counts.{name}": count for name, count in summary["counts"].items()},
             "wall_seconds": summary["durations"]["wall_seconds"],

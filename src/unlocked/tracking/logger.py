@@ -239,9 +239,10 @@ def replay(one: Record, items: Iterable[str], mark: str = "", *, new_id: bool = 
     known = hashlib.sha256(json.dumps(summary, sort_keys=True).encode()).hexdigest()
     name = fit_name(f"{run.id}-{secrets.token_hex(4) if new_id else known[:8]}")
     tags = tags_of(run, items, summary["provenance"]["commit"]) + [mark] * bool(mark)
+    notes = NOTES.get(mark) or (f"This run {one.describe_restarts()}." if one.restarts else None)
     (place := working_folder(one.folder) / "wandb").mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".", dir=one.folder.parent) as draft:
-        opened = open_run(run, tags, OVER, id=name, notes=NOTES.get(mark), dir=draft, mode="offline")
+        opened = open_run(run, tags, OVER, id=name, notes=notes, dir=draft, mode="offline")
         for step, values in by_step(one.history.to_dict("records")).items():
             opened.log(values, step=step)
         opened.summary.update({"status": summary["status"], **summary["metrics"]})

@@ -28,6 +28,7 @@ from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import CLAIMS, Item
+from unlocked.report import _full_size
 from unlocked.report.sources import Sources, show
 from unlocked.store.record import Record
 from unlocked.tracking import logger, summary_run, sync
@@ -202,6 +203,14 @@ def finding(judged: pd.DataFrame) -> str:
     return f"**{count} are supported.**\n\n{table.markdown()}"
 
 
+def _show_full_size(paper: str, sources: Sources, to: dict[str, str]) -> list[Any]:
+    """Return a section on the shipped run at the paper's own setting, whatever the scale is."""
+    if paper != _full_size.PAPER or not (full := _full_size.load_full_size()):
+        return []
+    reports = library()
+    return [reports.H1(_full_size.TITLE), reports.P(full.describe()), pictures([_full_size.PICTURE.stem], sources, to)]
+
+
 def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
     """Return the reports, keyed by paper. Without a destination, this needs no server."""
     reports = library()
@@ -215,6 +224,7 @@ def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any
             reports.H1("Claims"),
             reports.MarkdownBlock(text=f"Not built: `{sources.command(CLAIMS)}`" if own.empty else finding(own)),
             *([pictures(effects, sources, to)] if effects else []),
+            *_show_full_size(key, sources, to),
             reports.TableOfContents(),
             reports.H1("Tables and figures"),
             *(block for item in sources.items(key) for block in section(item, sources, to)),

@@ -10,6 +10,7 @@ from typing import Any, Literal
 from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.planning import _shipped
+from unlocked.report import _full_size
 from unlocked.report.sources import METRICS, Sources, show
 from unlocked.tracking import sync
 from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag
@@ -45,7 +46,10 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
         ),
     )
     shown = [show(item, sources) for item in sources.plan.items.values()]
-    run.log({own["name"]: media(own) for own in shown if own["built"]} | {"runs": runs(sources)})
+    logged = {own["name"]: media(own) for own in shown if own["built"]} | {"runs": runs(sources)}
+    if full := _full_size.load_full_size():
+        logged[_full_size.PICTURE.stem] = wandb.Image(str(_full_size.PICTURE), caption=full.describe())
+    run.log(logged)
     take = run.use_artifact if mode == "online" else run.log_artifact  # offline runs cannot have input artifacts
     for data in data_sets(sources):
         take(data)

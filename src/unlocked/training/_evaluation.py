@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
@@ -9,23 +10,39 @@ from typing import Any
 
 from unlocked._plugins import load_plugins
 from unlocked.errors import DataError, choose
-from unlocked.planning import gpus
-from unlocked.store import record
+from unlocked.planning import _shipped, gpus
+from unlocked.store import archive, record
+from unlocked.store._travel import restore_runs
 from unlocked.store._weights import load_model
+from unlocked.store.integrity import WEIGHTS
 from unlocked.training import runner
 from unlocked.vision.evaluate import accuracy_and_loss
 
 _RUNTIME = ("device", "threads", "data_root", "verify_data")
 
 
-def find_record(name: str, results: Path) -> Path:
+def find_record(name: str, results: Path) -> Path | None:
     """Return the folder of a run, given its id or that folder."""
     if "/" in name or (Path(name) / "summary.json").is_file():
         return Path(name)
-    for folder in (parent / name for parent in sorted(results.glob("*/*"))):
-        if folder.is_dir() or record.partial_folder(folder).is_dir():
-            return folder
-    raise DataError(f"{results} has no run {name}: give a run's id and --results, or the folder of its record")
+    folders = (parent / name for parent in sorted(results.glob("*/*")))
+    return next((folder for folder in folders if folder.is_dir() or record.partial_folder(folder).is_dir()), None)
+
+
+def find_and_evaluate(name: str, results: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
+    """Evaluate a run's weights in `results` or, if there are none, the shipped ones."""
+    folder = find_record(name, results)
+    if not (folder and (folder / WEIGHTS).is_file()):
+        for pack in sorted(_shipped.WEIGHTS.glob("*.zip")):
+            with tempfile.TemporaryDirectory() as scratch:
+                for one in archive.read_as_trained(pack, Path(scratch), {name}):
+                    if one.unfinished:
+                        raise DataError(f"{name} is shipped unfinished ({one.unfinished}): see docs/long_runs.md")
+                    restore_runs(pack, Path(scratch))
+                    return evaluate_run(one.folder, runtime) | {"shipped": True}
+    if folder is None:
+        raise DataError(f"{results} has no run {name}: give a run's id and --results, or the folder of its record")
+    return evaluate_run(folder, runtime) | {"shipped": False}
 
 
 def evaluate_run(folder: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
@@ -54,7 +71,8 @@ def evaluate_run(folder: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
 
 def format_evaluation(result: Mapping[str, Any]) -> str:
     copy = "" if result["same_data"] else ", on another copy of the data set"
+    shipped = ", shipped weights" if result["shipped"] else ""
     return (
-        f"{result['run']}: test accuracy {100 * result['test_accuracy']:.2f} % on {result['images']} images "
+        f"{result['run']}{shipped}: test accuracy {100 * result['test_accuracy']:.2f} % on {result['images']} images "
         f"(recorded: {100 * result['recorded_test_accuracy']:.2f} %{copy})"
     )
