@@ -13,7 +13,7 @@ from unlocked.items.output import Canvas
 from unlocked.planning._shipped import PARTIAL
 from unlocked.planning.plan import Plan
 from unlocked.report._check import load_shipped
-from unlocked.store.record import SMALL_STATE, Record
+from unlocked.store.record import Record
 
 PAPER = "forward_gradient"
 ITEM = "forward_gradient_table_8"
@@ -39,7 +39,7 @@ class FullSize:
         ours = f"{100 * last['value']:.1f} %"
         if one.unfinished:
             ours = f"unfinished, with {ours} after {last['epoch']:.0f} of {one.run['optim.epochs']:g} epochs"
-        restarts = one.describe_restarts() or f"never went on from {SMALL_STATE}"
+        restarts = one.describe_restarts() or "went on from the exact checkpoint after every pause"
         return (
             f"The paper has {self.published} % over {self.cell.repeats} runs, and ours is {ours}. That is the test "
             f"accuracy on CIFAR-10 in {METHOD}. Our run has one seed, and {restarts}."
@@ -80,9 +80,9 @@ class FullSize:
 
 @functools.cache
 def load_full_size() -> FullSize | None:
-    """Return the run with its published cell; None if the shipped runs lack it."""
+    """Return the run with its published cell; None unless it is shipped with at least one test."""
     for one in load_shipped(ITEM):
-        if all(one.run.get(name) == value for name, value in _SETTINGS.items()):
+        if all(one.run.get(name) == value for name, value in _SETTINGS.items()) and len(one.series("test_accuracy")):
             cells = Plan("paper", only=[ITEM]).item(ITEM).cells
             return FullSize(one, next(cell for cell in cells if one.run_id in cell.possible))
     return None

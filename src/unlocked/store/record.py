@@ -43,7 +43,6 @@ HISTORY = {
     "index": "int64",  # worker or block; -1 for metrics of the whole run
     "value": "float64",
 }
-SMALL_STATE = "a small state (half precision, no momentum)"
 
 
 @dataclass(frozen=True)
@@ -95,7 +94,7 @@ class Record:
         """Return e.g. `went on from a small state (...) at epoch 12.5, 40`; empty if the training never did."""
         unit = "epoch" if self.run.get("optim.epochs") else "step"
         listed = ", ".join(f"{round(place, 2):g}" for place in self.restarts)
-        return f"went on from {SMALL_STATE} at {unit} {listed}" if listed else ""
+        return f"went on from a small state (half precision, no momentum) at {unit} {listed}" if listed else ""
 
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""
