@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -175,6 +176,27 @@ def test_a_run_that_does_not_learn_is_named_once(shown, capsys):
     assert capsys.readouterr().err == f"unlocked: {name} does not learn: why\n"
     job.is_finished = True
     assert f"1 run ended above the loss of guessing, such as {name}" in shown.end()
+
+
+def test_a_long_run_shows_each_test_once(shown, capsys, monkeypatch):
+    job, *_ = shown.call.workflow.dag.jobs
+    name = job.wildcards.run
+    run = shown.runs[name]
+    total = run.total_gradients
+    start(shown, job, f"{name} {total // 2}/{total} best_test_accuracy=0.9 test_accuracy=0.512 test_loss=1\n")
+    shown.line()
+    assert capsys.readouterr().err == ""
+    monkeypatch.setattr(progress, "_LONG", 0)
+    shown.line()
+    shown.line()
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith(f"unlocked: {name}: test accuracy 51.2 % at epoch ")
+
+
+def test_the_bar_fills_towards_a_deadline(shown, clock):
+    shown.call.choice = replace(shown.call.choice, hours=2)
+    clock.seconds = 1800
+    assert " 25%  runs 0/3" in shown.bar({}, 100)
 
 
 def test_the_items_of_the_papers_come_first(tmp_path):

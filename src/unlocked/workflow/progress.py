@@ -22,7 +22,7 @@ from unlocked._utils.units import human_time, plural
 from unlocked.planning.plan import Plan
 from unlocked.store import integrity
 from unlocked.store._catalogue import STARTING as STARTING
-from unlocked.store._unfinished import BESIDE, CUT_SHORT, RESTARTS
+from unlocked.store._unfinished import BESIDE, CUT_SHORT, RESTARTS, describe_progress
 from unlocked.workflow.scheduling import Call
 from unlocked.workflow.terminal import STATUS
 
@@ -32,6 +32,7 @@ DRAWING = 1.0  # estimated core seconds for a figure or table
 MEMORY = 120.0  # least seconds over which the speed is measured
 _LONG = 3 * 3600.0  # planned seconds from which even a rough estimate is worth giving
 LOGGED = re.compile(rb"^\S+ (\d+)/(\d+) ", re.MULTILINE)  # a line that `tracking.Recorder` prints after an evaluation
+_TESTED = re.compile(rb"^\S+ (\d+)/\d+ (?:.* )?test_accuracy=([\d.]+) .*\n", re.MULTILINE)
 _NOT_LEARNING = re.compile(rb"^\S+ does not learn: .*", re.MULTILINE)  # a line that may follow it
 _NOTICE = re.compile(
     rf"^(?:unlocked: )?(.* (?:{RESTARTS}|{CUT_SHORT}|{re.escape(BESIDE)}|is damaged).*)\n", re.MULTILINE
@@ -134,6 +135,8 @@ class Progress:
                     say(f"{self.failed[job]} failed" + "".join(f": see {path}" for path in logs))
         running = dict(self.running())
         self._relay_notices([*running, *ended])
+        if len(running) <= SHOWN:
+            self._relay_tests(name for name in running if self.runs[name].estimate().seconds > _LONG)
         for name in running.keys() - self._warned:
             if self.estimates[name] > MEMORY and (warning := self._find_warning(name)):  # short ones are counted later
                 self._warned.add(name)
@@ -148,6 +151,14 @@ class Progress:
             for line in _NOTICE.findall((self._read_log(name) or b"").decode(errors="replace")):
                 STATUS.clear()
                 self.call.say_once(line)
+
+    def _relay_tests(self, runs: Iterable[str]) -> None:
+        """Print the latest test accuracy of runs, once."""
+        for name in runs:
+            for step, accuracy in _TESTED.findall(self._read_log(name) or b"")[-1:]:
+                STATUS.clear()
+                place = describe_progress(self.runs[name], int(step))
+                self.call.say_once(f"{name}: test accuracy {100 * float(accuracy):.1f} % at {place}")
 
     def beginning(self) -> str:
         """Return the first line.
@@ -187,7 +198,7 @@ class Progress:
 
     def bar(self, running: dict[str, float], width: int) -> str:
         """Return the line for a terminal: `████░░░░░░  41%  runs 120/305  figures and tables 3/50  4.1 min left`."""
-        share = self._work_done(running) / self._work
+        share = max(self._work_done(running) / self._work, min(1.0, (time.time() - self.started) / self._allowed))
         parts = [
             f"{int(100 * share):3d}%",
             f"runs {len(self.took)}/{len(self.estimates)}" * bool(self.estimates),
@@ -272,8 +283,13 @@ class Progress:
         ended = {*self.took, *self.failed.values()}
         rest = [own * (1 - running.get(name, 0.0)) for name, own in self.estimates.items() if name not in ended]
         work = sum(rest) + DRAWING * (self.items - self.drawn)
-        allowed = 3600 * (self.call.choice.hours or math.inf) - (time.time() - self.started)
+        allowed = self._allowed - (time.time() - self.started)
         return min(max(work, max(rest, default=0.0) * self._busy) / self.speed.value, max(0.0, allowed))
+
+    @property
+    def _allowed(self) -> float:
+        """The seconds from the start to the deadline."""
+        return 3600 * (self.call.choice.hours or math.inf)
 
     @property
     def _knows_speed(self) -> bool:
