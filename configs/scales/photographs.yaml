@@ -66,10 +66,9 @@ acid:
     stored_gradients:
       <<: *scale_model
       on_request: false
-      note: "Thinned: A²CiD² has one seed."
       needs:
         - grid: { <<: *large_ring, method: baseline, rate: [1.0, 2.0] }
-        - grid: { <<: *large_ring, method: acid, gradient_read: stored, seed: 0 }
+        - grid: { <<: *large_ring, method: acid, gradient_read: stored }
     table_5: { <<: *large, note: "" }
     table_6:
       <<: *perceptron

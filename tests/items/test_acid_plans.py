@@ -104,8 +104,8 @@ def test_stored_gradients_change_one_setting_of_the_scale_model_and_share_its_ba
     plan = read_plan("photographs")
     before, after = (set(plan.item(name).runs) for name in ("acid_figure_1", "acid_stored_gradients"))
     replaced, added = ([plan.runs[name].identity() for name in sorted(own)] for own in (before - after, after - before))
-    assert [run["method"] for run in added] == ["acid"]
-    assert added == [replaced[0] | {"gradient_read": "stored"}]
+    assert [run["method"] for run in added] == ["acid"] * 3
+    assert added == [run | {"gradient_read": "stored"} for run in replaced]
 
 
 def runs_of_table_4(plan):

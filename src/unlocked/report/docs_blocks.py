@@ -100,6 +100,10 @@ def _stress_refusal(outcome: str) -> str:
 def _write_outcomes(scales: Scales) -> str:
     """Return the README's table: the papers' claims in a few words, with the verdict on each data set."""
     judged = {scale: read_claims(scales[scale]) for scale in DATA}
+    setups = {
+        "the same with the authors' gradients": _ring.gather_evidence(scales[MANUAL_SCALE], "acid_stored_gradients"),
+        "small images": _gather_small_images(),
+    }
     rows = []
     for key, paper in PAPERS.items():
         rows.append([f"**{paper.short}**", *[""] * len(DATA)])
@@ -111,8 +115,10 @@ def _write_outcomes(scales: Scales) -> str:
                 net = name_claim(name, scales[scale]).removeprefix(TOPICS[name])
                 row.append(_stress_refusal(outcome) + net)
             if name in _ring.CLAIMS:
-                parts = _ring.judge_deciding_parts(scales[MANUAL_SCALE].plan.claims[name], _gather_small_images())
-                row[1] += f" (scale model); {_stress_refusal(name_outcome(parts))} (small images)"
+                row[1] += " (scale model)"
+                for setup, evidence in setups.items():
+                    parts = _ring.judge_deciding_parts(scales[MANUAL_SCALE].plan.claims[name], evidence)
+                    row[1] += f"<br>{_stress_refusal(name_outcome(parts))} ({setup})"
             rows.append(row)
     return format_table(["claim", *(f"on {title}" for title in DATA.values())], rows)
 
