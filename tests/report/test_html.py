@@ -194,7 +194,7 @@ def test_nothing_is_fetched(page: str, read: Reader) -> None:
 def test_figures_have_alternatives(read: Reader) -> None:
     """Every figure has a text, a size, and a caption that describes it. Previews beside a title need no text."""
     pictures = [own for name, own in read.tags if name == "img" and "aria-describedby" in own]
-    assert len(pictures) == 4
+    assert len(pictures) == 5
     for own in pictures:
         assert str(own["src"]).startswith("data:image/png;base64,")
         assert own["alt"]

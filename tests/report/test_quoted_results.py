@@ -15,7 +15,7 @@ from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
-from unlocked.report import docs, docs_blocks, gallery, headline, html, html_images, overview
+from unlocked.report import _full_size, docs, docs_blocks, gallery, headline, html, html_images, overview
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.tracking import reports
 
@@ -97,6 +97,12 @@ def test_one_mean_everywhere(sources, page, label, name, row, column):
         rf'<th scope="row">{row}</th>.*>{mean}<', page.partition(f'id="{name}"')[2].partition("</table>")[0]
     )
     assert re.search(rf"\| {row} .* {mean} \|", reports.section(item, sources, reports.NOWHERE)[1].text)
+
+
+def test_the_run_at_full_size_is_the_same_everywhere(sources, page):
+    text = _full_size.load_full_size().describe()
+    in_wandb = reports._show_full_size("forward_gradient", sources, reports.NOWHERE)[1].text
+    assert all(text in place for place in (README, read_page("gallery.md"), read_page("results.md"), page, in_wandb))
 
 
 def test_one_verdict_everywhere(sources, page, verdicts):

@@ -28,6 +28,7 @@ from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import Item, Plan
 from unlocked.planning.schema import PANELS
+from unlocked.report import _full_size
 from unlocked.report.sources import Sources, show
 from unlocked.store import archive
 from unlocked.store.integrity import folder_of
@@ -101,7 +102,8 @@ def test_one_section_per_item(sources: Sources, specs: dict[str, Spec], paper: s
         elif sections:
             own.append(block)
     titles = [item.title for item in sources.items(paper)]
-    assert list(sections) == ["Claims", "Tables and figures", *titles, "Claims in detail"]
+    full_size = [_full_size.TITLE] * (paper == "forward_gradient")
+    assert list(sections) == ["Claims", *full_size, "Tables and figures", *titles, "Claims in detail"]
     assert [block["type"] for block in sections["Claims"]][:2] == ["markdown-block", "panel-grid"]
     for item in sources.items(paper):
         own = sections[item.title]
@@ -312,7 +314,7 @@ def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
     done = subprocess.run(line, capture_output=True, text=True, check=True, timeout=60)
     entries = [json.loads(text) for text in done.stdout.splitlines()]
     (history,) = [entry["history"]["item"] for entry in entries if entry["type"] == "history"]
-    assert history["acid_figure_1._type"] == "image-file"
+    assert history["acid_figure_1._type"] == history["full_size._type"] == "image-file"
     assert history["acid_table_4._type"] == history["runs._type"] == "table-file"
     artifacts = [entry["artifact"] for entry in entries if entry["type"] == "artifact"]
     (results,) = [own for own in artifacts if own["type"] == "results"]

@@ -1,0 +1,31 @@
+"""Tests how the shipped run at the paper's own setting is shown."""
+
+from dataclasses import replace
+
+import pytest
+
+from unlocked.report import _full_size
+
+
+@pytest.fixture(scope="module")
+def full():
+    return _full_size.load_full_size()
+
+
+def test_it_is_the_published_cell_with_nothing_changed(full):
+    assert (full.published, full.record.run.seed) == ("78.5 ± 0.3", 0)
+    assert full.record.run.id == full.record.run_id in full.cell.runs
+    assert not full.record.summary["provenance"]["data"].get("copies")
+
+
+@pytest.mark.parametrize(("status", "words"), [("completed", "ours is 50.0 %."), ("unfinished", "ours is unfinished")])
+def test_text_and_picture_name_every_restart(full, status, words):
+    one = full.record
+    legs = [{"steps": [step, step + 39], "from_small_state": step > 390} for step in (0, 390, 585, 27300)]
+    summary = one.summary | {"status": status, "provenance": {"legs": legs}}
+    changed = replace(full, record=replace(one, summary=summary, history=one.history.assign(value=0.5)))
+    assert words in changed.describe()
+    assert changed.describe().endswith("(half precision, no momentum) at epoch 1.5, 70.")
+    whole, _ = changed.draw(changed.list_points()).axes
+    restarts = [line.get_xdata()[0] for line in whole.lines if line.get_label().startswith("restart")]
+    assert restarts == [1.5, 70]
