@@ -83,7 +83,7 @@ def _is_repeatable(one: Record) -> bool:
     """Return whether a machine like the last one gives a run's bits: all its legs were alike and exact."""
     legs = one.summary["provenance"].get("legs", ())
     machines = {((leg["hardware"] or {}).get("generation"), leg["device"], leg["threads"]) for leg in legs}
-    return len(machines) <= 1 and not any(leg["from_small_state"] for leg in legs)
+    return len(machines) <= 1 and not one.restarts
 
 
 def write(sources: Sources, path: Path, small: bool = False) -> Path:
