@@ -34,15 +34,20 @@ def find_and_evaluate(name: str, results: Path, runtime: Mapping[str, Any]) -> d
     folder = find_record(name, results)
     if not (folder and (folder / WEIGHTS).is_file()):
         for pack in sorted(_shipped.WEIGHTS.glob("*.zip")):
-            with tempfile.TemporaryDirectory() as scratch:
-                for one in archive.read_as_trained(pack, Path(scratch), {name}):
-                    if one.unfinished:
-                        raise DataError(f"{name} is shipped unfinished ({one.unfinished}): see docs/long_runs.md")
-                    restore_runs(pack, Path(scratch))
-                    return evaluate_run(one.folder, runtime) | {"shipped": True}
+            if name in archive.list_ids(pack):
+                return _evaluate_packed(name, pack, runtime) | {"shipped": True}
     if folder is None:
         raise DataError(f"{results} has no run {name}: give a run's id and --results, or the folder of its record")
     return evaluate_run(folder, runtime) | {"shipped": False}
+
+
+def _evaluate_packed(name: str, pack: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
+    with tempfile.TemporaryDirectory() as scratch:
+        (one,) = archive.read_as_trained(pack, Path(scratch), {name})
+        if one.unfinished:
+            raise DataError(f"{name} is shipped unfinished ({one.unfinished}): docs/long_runs.md says how to finish it")
+        restore_runs(pack, Path(scratch))
+        return evaluate_run(one.folder, runtime)
 
 
 def evaluate_run(folder: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
