@@ -4,6 +4,7 @@ import json
 import shutil
 import signal
 import zipfile
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -109,6 +110,31 @@ def test_a_small_state_is_small_and_named_in_the_record(kind, share, tmp_path, a
     assert ended.summary["metrics"]["train_loss"] == pytest.approx(
         loss, rel=1e-3 if kind in ("gossip", "allreduce") else 0.1
     )
+
+
+def reverse(split):
+    return replace(split, images=split.images.flip(0), labels=split.labels.flip(0))
+
+
+COPIES = {
+    "another order": reverse,
+    "other pixels": lambda split: replace(split, images=split.images // 2),
+    "other labels": lambda split: replace(split, labels=split.labels.flip(0)),
+}
+
+
+@pytest.mark.parametrize(("copy", "small"), [*((copy, True) for copy in COPIES), ("another order", False)])
+def test_only_a_small_state_goes_on_with_its_images_in_another_order(copy, small, tmp_path, at, monkeypatch, capsys):
+    train(tmp_path / "here", "forward", until=2)
+    runs_table.restore(at(tmp_path / "there"), runs_table.write(at(tmp_path / "here"), tmp_path / "mine.zip", small))
+    data = runner.load_data(runner.data_key(make_run("forward")))
+    other = replace(data, train=COPIES[copy](data.train), test=reverse(data.test), checksum="0" * 64)
+    monkeypatch.setattr(runner, "load_data", lambda _: other)
+    train(tmp_path / "there", "forward", until=3)
+    legs = record.load(train(tmp_path / "there", "forward")).summary["provenance"]["legs"]
+    goes_on = small and copy == "another order"
+    assert [leg["steps"][0] for leg in legs] == ([0, 8, 12] if goes_on else [0, 12])
+    assert ("is from other images" in capsys.readouterr().err) != goes_on
 
 
 def test_an_older_state_replaces_no_newer_one(tmp_path, results, at):

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import Any
 
 import torch
 from torch import Tensor
 from torch.utils._pytree import tree_map_only
+
+from unlocked.vision.data.splits import Dataset, Split
 
 
 def halve(tensor: Tensor) -> Tensor:
@@ -37,3 +40,19 @@ def _is_same(one: Any, other: Any) -> bool:
 def widen_state(state: Any) -> Any:
     """Return a result of `shrink_state` with ordinary tensors, each with memory of its own."""
     return tree_map_only(Tensor, lambda one: one.float() if one.dtype == torch.float16 else one.clone(), state)
+
+
+def hash_unordered(data: Dataset) -> str:
+    """Return a checksum of a data set's labelled images, whatever their order within each split.
+
+    Copies of a data set often differ only in that. It changes the bits of a run, which a small state has lost anyway.
+    """
+    sha = hashlib.sha256()
+    for split in (data.train, data.test):
+        if not isinstance(split, Split):  # its files are not read in advance
+            return data.checksum
+        images, labels = split.contents()
+        sha.update(str(images.shape).encode())
+        digests = (hashlib.sha256(image.tobytes()).hexdigest() for image in images)
+        sha.update(str(sorted(zip(labels.tolist(), digests, strict=True))).encode())
+    return sha.hexdigest()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 import time
 from collections.abc import Iterator
@@ -76,7 +77,7 @@ class Checkpoint:
                         _unfinished.move_checkpoint(path, _unfinished.KEPT), None, state["summary"]
                     )
                     if position is None:
-                        say(_unfinished.explain_unused(saved, self.recorder.run, state["images"] != self.images))
+                        say(_unfinished.explain_unused(saved, self.recorder.run, not self._has_same_images(state)))
                 elif position is None:
                     position = self.restore(state)
                     _unfinished.move_checkpoint(path, _unfinished.PARTIAL)
@@ -90,8 +91,17 @@ class Checkpoint:
         Settings and images must be the same, and the code must produce identical results unless `reuse` ignores it.
         """
         run = self.recorder.run
-        is_same = state["identity"].partition(" ")[0] == run.hash and state["images"] == self.images
+        is_same = state["identity"].partition(" ")[0] == run.hash and self._has_same_images(state)
         return is_same and (run.runtime.reuse != "same_code" or self._has_same_code(state))
+
+    @functools.cached_property
+    def _unordered_images(self) -> str:
+        return _small.hash_unordered(self.recorder.data) if self.recorder.data else self.images
+
+    def _has_same_images(self, state: dict[str, Any]) -> bool:
+        if state["images"] == self.images:
+            return True
+        return bool(state["summary"].get("small")) and state.get("unordered_images") == self._unordered_images
 
     def _has_same_code(self, state: dict[str, Any]) -> bool:
         made = {"code": state["identity"].partition(" ")[2], "pieces": state["pieces"]}
@@ -153,6 +163,7 @@ class Checkpoint:
             "pieces": recorder.pieces,
             "commit": provenance.describe_process()["commit"],
             "images": self.images,
+            "unordered_images": self._unordered_images,
             "training": self.training.state(),
             "plugins": self.plugins.save(),
             "span": span,
