@@ -18,6 +18,7 @@ SHIPPED = [
     "paper_figures/reduced",
     "paper_figures/partial",
     "paper_figures/retrained",
+    "paper_figures/weights",
     "benchmarks/results",
     "configs",
 ]
