@@ -347,8 +347,7 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
     assert found.pop("search") == ["Table 4", True, True]
-    assert found.pop("images") == len(Reader(page).values("src", "img")) >= 7
-    assert found == {"broken": 0, "fetched": [], "printed": True}
+    assert found == {"images": 8, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
 
 
