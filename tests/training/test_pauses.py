@@ -284,6 +284,9 @@ def test_a_shipped_state_can_be_finished_and_shipped_weights_are_found(tmp_path,
     assert not (tmp_path / "empty").exists()
     (folder / "model.safetensors").unlink()
     assert evaluate("there")
+    pack.write_bytes(b"cut off")
+    assert cli.main(["evaluate", name, "--results", str(tmp_path / "empty")]) == 2
+    assert "quick.zip: cannot be read" in capsys.readouterr().err
 
 
 def test_weights_that_cannot_be_had_get_one_line(results, capsys):

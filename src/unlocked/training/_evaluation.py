@@ -34,7 +34,7 @@ def find_and_evaluate(name: str, results: Path, runtime: Mapping[str, Any]) -> d
     folder = find_record(name, results)
     if not (folder and (folder / WEIGHTS).is_file()):
         for pack in sorted(_shipped.WEIGHTS.glob("*.zip")):
-            if name in archive.list_ids(pack):
+            if any(archive.read(pack, {name})):
                 return _evaluate_packed(name, pack, runtime) | {"shipped": True}
     if folder is None:
         raise DataError(f"{results} has no run {name}: give a run's id and --results, or the folder of its record")
