@@ -16,7 +16,7 @@ from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table, sources
 from unlocked.settings import flatten, nest
-from unlocked.store import integrity, record
+from unlocked.store import archive, integrity, record
 from unlocked.store.migrations import read_stored_summary
 from unlocked.training import runner
 
@@ -178,3 +178,13 @@ def test_a_pack_and_a_checkpoint_of_format_3_travel(tmp_path):
     assert runner.train([finished.run, run], after.results) == [run.id]
     legs = public.load(integrity.folder_of(after.results, run)).summary["provenance"]["legs"]
     assert [(leg["steps"], leg["threads"]) for leg in legs] == [([0, 4], None), ([4, 8], 1)]
+
+
+def test_a_small_pack_with_a_whole_checkpoint_goes_on(tmp_path):
+    pack = STORED / "5abfdab" / "small.zip"
+    assert "1 unfinished" in runs_table.restore(sources.Sources(Plan("quick", only=[]), tmp_path, tmp_path), pack)
+    (begun,) = archive.read_as_trained(pack, tmp_path)
+    runner.train([replace(begun.run, runtime=replace(begun.run.runtime, reuse="same_config"))], tmp_path)
+    ended = public.load(begun.folder)
+    assert [leg["from_small_state"] for leg in ended.summary["provenance"]["legs"]] == [False, True]
+    assert ended.series("test_accuracy")["step"].tolist() == [0, 4, 8]

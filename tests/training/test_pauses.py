@@ -112,6 +112,21 @@ def test_a_small_state_is_small_and_named_in_the_record(kind, share, tmp_path, a
     )
 
 
+@pytest.mark.parametrize("until", [2, 2.5], ids=["at an evaluation", "between two"])
+@pytest.mark.parametrize("kind", ["gossip", "forward"])
+def test_a_small_pack_holds_the_history_once_and_gives_it_back(kind, until, tmp_path, at):
+    (exact,) = _unfinished.list_saved(train(tmp_path / "here", kind, until=until))
+    runs_table.write(at(tmp_path / "here"), tmp_path / "small.zip", small=True)
+    with zipfile.ZipFile(tmp_path / "small.zip") as packed:
+        assert b"test_accuracy" not in packed.read(packed.namelist()[-1])
+    runs_table.restore(at(tmp_path / "there"), tmp_path / "small.zip")
+    (small,) = _unfinished.list_saved(integrity.folder_of(tmp_path / "there", make_run(kind)))
+    assert {*small.path.parent.iterdir()} == {small.path, _unfinished.locate_progress(small.path)}
+    for key in ("rows", "latest"):  # as text, in which NaN equals NaN
+        before, after = (json.dumps(_unfinished.load_state(one.path)[key], sort_keys=True) for one in (exact, small))
+        assert json.loads(before, parse_constant=str) == json.loads(after, parse_constant=str)
+
+
 def reverse(split):
     return replace(split, images=split.images.flip(0), labels=split.labels.flip(0))
 

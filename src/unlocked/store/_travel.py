@@ -23,7 +23,8 @@ from unlocked.store.record import Record
 
 RESTORED = "restored"
 CONTINUABLE = "unfinished, to go on with"
-_FILE = re.compile(rf"checkpoint-[0-9a-f]{{32}}\.pt|{re.escape(WEIGHTS)}")
+SMALL_STATE = "state.pt"  # a small checkpoint whose `rows` is only their number, since the pack has the history
+_FILE = re.compile(rf"checkpoint-[0-9a-f]{{32}}\.pt|{re.escape(SMALL_STATE)}|{re.escape(WEIGHTS)}")
 
 
 def pack_runs(finished: Iterable[Record], begun: Iterable[tuple[Record, Saved]], path: Path, small: bool) -> None:
@@ -60,15 +61,14 @@ def _shrink_file(one: Record, file: Path, folder: Path) -> Path:
 
     from unlocked.store._small import halve, shrink_state
 
-    new = folder / file.name
     if file.name == WEIGHTS:
         weights, metadata = _weights.read_weights(file)
-        save_file({name: halve(tensor) for name, tensor in weights.items()}, new, metadata)
-        return new
+        save_file({name: halve(tensor) for name, tensor in weights.items()}, folder / WEIGHTS, metadata)
+        return folder / WEIGHTS
     state = _unfinished.load_state(file)
     training = shrink_state(state["training"], PAPERS[one.run.paper].momentum_key)
-    torch.save(state | {"training": training, "summary": one.summary}, new)
-    return new.rename(folder / _unfinished.checkpoint_name(new))
+    torch.save(state | {"training": training, "summary": one.summary, "rows": len(state["rows"])}, folder / SMALL_STATE)
+    return folder / SMALL_STATE
 
 
 def restore_runs(path: Path, results: Path) -> dict[str, str]:
@@ -138,11 +138,27 @@ def _restore_state(one: Record, packed: zipfile.ZipFile, checkpoint: str | None)
         return "left out, unfinished and without a state"
     if any(saved.rank >= Saved(Path(), None, one.summary).rank for saved in _list_alike(one)):
         return "left out, as far or further here"
-    path = _extract(packed, checkpoint, record.partial_folder(one.folder))
-    state = {"settings": one.run.settings(), "summary": one.summary, "rows": one.history.to_dict("records")}
-    _unfinished.write_progress(path, state | {"latest": []})
+    rows = one.history.to_dict("records")
+    if Path(checkpoint).name == SMALL_STATE:
+        path = _extract_small_state(packed, checkpoint, record.partial_folder(one.folder), rows)
+    else:
+        path = _extract(packed, checkpoint, record.partial_folder(one.folder))
+    state = {"settings": one.run.settings(), "summary": one.summary, "rows": rows, "latest": []}
+    _unfinished.write_progress(path, state)
     _forget_mirror(one)
     return CONTINUABLE
+
+
+def _extract_small_state(packed: zipfile.ZipFile, member: str, folder: Path, rows: list[Any]) -> Path:
+    """Write a small state into a folder as a checkpoint, with its part of the history put back."""
+    import torch
+
+    with tempfile.TemporaryDirectory() as scratch:
+        state = _unfinished.load_state(_extract(packed, member, Path(scratch)))
+        state["rows"] = rows[: state["rows"]]
+        new = atomically(folder / SMALL_STATE, lambda path: torch.save(state, path))
+    integrity.flush(new)
+    return new.replace(folder / _unfinished.checkpoint_name(new))
 
 
 def _list_alike(one: Record) -> list[Saved]:
