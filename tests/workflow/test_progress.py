@@ -101,6 +101,14 @@ def test_runs_figures_and_failures_are_counted(shown, capsys):
     assert capsys.readouterr().err == ""  # a failure is named once
 
 
+@pytest.mark.parametrize(("stretch", "percent"), [((0.2, 1.0), 25), ((0.0, 0.5), 50), ((0.2, 0.5), 50)])
+def test_a_line_shows_a_run_from_its_first_step_to_its_pause(stretch, percent, shown, monkeypatch):
+    job = shown.call.workflow.dag.jobs[0]
+    monkeypatch.setattr(shown.call.choice.catalogue, "find_stretch", lambda _: stretch)
+    start(shown, job, f"{job.wildcards.run} 100/400 loss=2\n")
+    assert f"running: {job.wildcards.run} ({percent}%)" in shown.line()
+
+
 def test_the_speed_follows_a_machine_that_gets_busy():
     """Twice the planned speed for an hour, then a quarter of it."""
     speed = Speed(planned=2.0, longest=10.0)

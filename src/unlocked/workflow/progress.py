@@ -185,7 +185,10 @@ class Progress:
         return self._line(self._look())
 
     def _line(self, running: dict[str, float]) -> str:
-        shown = [f"{name[:80]} ({part:.0%})" for name, part in running.items()]
+        shown = []
+        for name, part in running.items():  # with the steps of earlier calls, so that a resumed run is not at 0%
+            first, last = self.call.choice.catalogue.find_stretch(name)
+            shown.append(f"{name[:80]} ({part + (1 - part) * first / last:.0%})")
         more = f" and {len(shown) - SHOWN} more" * (len(shown) > SHOWN)
         parts = [
             f"{len(self.took)} of {plural(len(self.estimates), 'run')} done",
