@@ -39,7 +39,7 @@ def test_text_and_picture_name_every_restart(full, status, words):
     summary = one.summary | {"status": status, "provenance": {"legs": legs}}
     changed = replace(full, record=replace(one, summary=summary, history=one.history.assign(value=0.5)))
     assert words in changed.describe()
-    assert changed.describe().endswith("(half precision, no momentum) at epoch 1.5, 70.")
+    assert changed.describe().endswith("(half precision, no momentum) at epochs 1.5 and 70.")
     whole, _ = changed.draw(changed.list_points()).axes
     restarts = [line.get_xdata()[0] for line in whole.lines if line.get_label().startswith("restart")]
     assert restarts == [1.5, 70]

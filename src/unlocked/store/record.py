@@ -24,6 +24,7 @@ import yaml
 from omegaconf import DictConfig, OmegaConf
 
 from unlocked._utils.console import say
+from unlocked._utils.units import join_words
 from unlocked.errors import DataError
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
@@ -91,10 +92,12 @@ class Record:
         return [leg["steps"][0] * per_step for leg in legs if leg["from_small_state"]]
 
     def describe_restarts(self) -> str:
-        """Return e.g. `went on from a small state (...) at epoch 12.5, 40`; empty if the training never did."""
-        unit = "epoch" if self.run.get("optim.epochs") else "step"
-        listed = ", ".join(f"{round(place, 2):g}" for place in self.restarts)
-        return f"went on from a small state (half precision, no momentum) at {unit} {listed}" if listed else ""
+        """Return e.g. `went on from a small state (...) at epochs 12.5 and 40`; empty if it never did."""
+        places = [f"{round(place, 2):g}" for place in self.restarts]
+        if not places:
+            return ""
+        unit = ("epoch" if self.run.get("optim.epochs") else "step") + ("s" if len(places) > 1 else "")
+        return f"went on from a small state (half precision, no momentum) at {unit} {join_words(places)}"
 
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""
