@@ -194,13 +194,15 @@ def test_nothing_is_fetched(page: str, read: Reader) -> None:
 def test_figures_have_alternatives(read: Reader) -> None:
     """Every figure has a text, a size, and a caption that describes it. Previews beside a title need no text."""
     pictures = [own for name, own in read.tags if name == "img" and "aria-describedby" in own]
-    assert len(pictures) == 5
+    assert len({own["aria-describedby"] for own in pictures}) == 5
+    assert len(pictures) == 8  # the run at full size is cut into two panels and two parts of its legend
     for own in pictures:
         assert str(own["src"]).startswith("data:image/png;base64,")
         assert own["alt"]
         assert own["aria-describedby"] in read.values("id")
-        assert int(own["width"] or 0) > 300
-        assert int(own["height"] or 0) > 100
+        width, height = (100, 20) if ", legend " in own["alt"] else (300, 100)
+        assert int(own["width"] or 0) > width
+        assert int(own["height"] or 0) > height
 
 
 def test_downloads(sources: Sources, read: Reader) -> None:
@@ -347,7 +349,7 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
     assert found.pop("search") == ["Table 4", True, True]
-    assert found == {"images": 8, "broken": 0, "fetched": [], "printed": True}
+    assert found == {"images": 11, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
 
 
