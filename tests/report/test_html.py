@@ -297,7 +297,7 @@ def test_units() -> None:
     assert [plural(count, "run") for count in (0, 1, 2)] == ["0 runs", "1 run", "2 runs"]
 
 
-PROBE = """<!doctype html><title>waiting</title><body style="margin:0">
+PROBE = """<!doctype html><meta charset="utf-8"><title>waiting</title><body style="margin:0">
 <iframe style="border:0;width:WIDTHpx;height:844px" srcdoc="PAGE"></iframe>
 <script>
 document.querySelector("iframe").onload = event => {
