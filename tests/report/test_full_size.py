@@ -3,11 +3,14 @@
 from dataclasses import replace
 
 import pytest
+import torch
 
 from unlocked.planning import _shipped
+from unlocked.planning.config import ROOT
+from unlocked.record import load_model
 from unlocked.report import _full_size
 from unlocked.report.runs_table import digest
-from unlocked.store import _travel, _unfinished, archive
+from unlocked.store import _travel, _weights, archive
 
 
 @pytest.fixture(scope="module")
@@ -21,24 +24,32 @@ def test_it_is_the_published_cell_with_nothing_changed(full):
     assert not full.record.summary["provenance"]["data"].get("copies")
 
 
-def test_the_shipped_state_is_that_of_the_shown_run_and_can_be_continued(full, tmp_path):
+def test_the_shipped_weights_are_those_of_the_shown_run_in_half_precision(full, tmp_path):
     pack = _shipped.WEIGHTS / "paper.zip"
     assert pack.stat().st_size < 6e6
-    assert _travel.restore_runs(pack, tmp_path) == {full.record.run_id: _travel.CONTINUABLE}
+    assert _travel.restore_runs(pack, tmp_path) == {full.record.run_id: _travel.RESTORED}
     (one,) = archive.read_as_trained(pack, tmp_path)
     assert digest(one.history) == digest(full.record.history)
-    (saved,) = _unfinished.list_saved(one.folder)
-    assert saved.fits(one.run)
-    assert _unfinished.load_state(saved.path)["unordered_images"]  # our CIFAR-10 is in another order than the download
+    assert len(one.series("test_accuracy")) == one.run["optim.epochs"] == 100
+    weights, _ = _weights.read_weights(one.folder / "model.safetensors")
+    assert {tensor.dtype for tensor in weights.values() if tensor.dim() > 1} == {torch.float16}
+    logits = load_model(one.folder)(torch.zeros(2, 3, 32, 32))
+    assert logits.shape == (2, 10)
+    assert logits.isfinite().all()
 
 
-@pytest.mark.parametrize(("status", "words"), [("completed", "ours is 50.0 %."), ("unfinished", "ours is unfinished")])
+def test_the_manual_evaluates_this_run(full):
+    for page in ("long_runs.md", "artifact.md"):
+        assert f"evaluate {full.record.run_id} " in (ROOT / "docs" / page).read_text()
+
+
+@pytest.mark.parametrize(("status", "words"), [("completed", "50.0 %, 28.5 points lower."), ("unfinished", "unfinished")])
 def test_text_and_picture_name_every_restart(full, status, words):
     one = full.record
     legs = [{"steps": [step, step + 39], "from_small_state": step > 390} for step in (0, 390, 585, 27300)]
     summary = one.summary | {"status": status, "provenance": {"legs": legs}}
     changed = replace(full, record=replace(one, summary=summary, history=one.history.assign(value=0.5)))
-    assert words in changed.describe()
+    assert f"ours is {words}" in changed.describe()
     assert changed.describe().endswith("(half precision, no momentum) at epochs 1.5 and 70.")
     whole, _ = changed.draw(changed.list_points()).axes
     restarts = [line.get_xdata()[0] for line in whole.lines if line.get_label().startswith("restart")]

@@ -36,9 +36,12 @@ class FullSize:
         """Return our value beside the published one, with all that qualifies it."""
         one = self.record
         last = one.series("test_accuracy").iloc[-1]
-        ours = f"{100 * last['value']:.1f} %"
+        accuracy = round(100 * last["value"], 1)
         if one.unfinished:
-            ours = f"unfinished, with {ours} after {last['epoch']:.0f} of {one.run['optim.epochs']:g} epochs"
+            ours = f"unfinished, with {accuracy} % after {last['epoch']:.0f} of {one.run['optim.epochs']:g} epochs"
+        else:
+            lead = accuracy - float(self.cell.value)
+            ours = f"{accuracy} %, {abs(lead):.1f} points {'lower' if lead < 0 else 'higher'}"
         restarts = one.describe_restarts() or "went on from the exact checkpoint after every pause"
         return (
             f"The paper has {self.published} % over {self.cell.repeats} runs, and ours is {ours}. That is the test "

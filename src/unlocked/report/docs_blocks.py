@@ -223,9 +223,9 @@ def _count_run(cells: pd.DataFrame) -> str:
 
 
 def _write_coverage(scales: Scales) -> str:
-    """Return a sentence on how many of the published accuracies have a shipped run."""
+    """Return a sentence on how many of the published accuracies have a shipped run at the manual's scale."""
     cells = pd.concat(scales[MANUAL_SCALE].table(f"{paper}/agreement.csv") for paper in PAPERS)
-    return f"We ship runs for {_count_run(cells)} published accuracies, all with smaller nets than the papers'."
+    return f"We ship runs with smaller nets than the papers' for {_count_run(cells)} published accuracies."
 
 
 def _rate_agreement(cells: pd.DataFrame) -> list[str]:
