@@ -43,7 +43,9 @@ def test_the_manual_evaluates_this_run(full):
         assert f"evaluate {full.record.run_id} " in (ROOT / "docs" / page).read_text()
 
 
-@pytest.mark.parametrize(("status", "words"), [("completed", "50.0 %, 28.5 points lower."), ("unfinished", "unfinished")])
+@pytest.mark.parametrize(
+    ("status", "words"), [("completed", "50.0 %, 28.5 points lower."), ("unfinished", "unfinished")]
+)
 def test_text_and_picture_name_every_restart(full, status, words):
     one = full.record
     legs = [{"steps": [step, step + 39], "from_small_state": step > 390} for step in (0, 390, 585, 27300)]

@@ -199,6 +199,9 @@ def test_a_long_run_shows_each_test_once(shown, capsys, monkeypatch):
     shown.line()
     (line,) = capsys.readouterr().err.splitlines()
     assert line.startswith(f"unlocked: {name}: test accuracy 51.2 % at epoch ")
+    start(shown, job, f"{name} {total}/{total} test_accuracy=0.6 test_loss=1\n")
+    shown.line()
+    assert capsys.readouterr().err == f"unlocked: {name}: test accuracy 60.0 % at the end\n"
 
 
 def test_the_bar_fills_towards_a_deadline(shown, clock):

@@ -45,7 +45,7 @@ def _evaluate_packed(name: str, pack: Path, runtime: Mapping[str, Any]) -> dict[
     with tempfile.TemporaryDirectory() as scratch:
         (one,) = archive.read_as_trained(pack, Path(scratch), {name})
         if one.unfinished:
-            raise DataError(f"{name} is shipped unfinished ({one.unfinished}): docs/long_runs.md says how to finish it")
+            raise DataError(f"{name} is shipped unfinished ({one.unfinished}): restore {pack} and train it to its end")
         restore_runs(pack, Path(scratch))
         return evaluate_run(one.folder, runtime)
 

@@ -32,7 +32,7 @@ DRAWING = 1.0  # estimated core seconds for a figure or table
 MEMORY = 120.0  # least seconds over which the speed is measured
 _LONG = 3 * 3600.0  # planned seconds from which even a rough estimate is worth giving
 LOGGED = re.compile(rb"^\S+ (\d+)/(\d+) ", re.MULTILINE)  # a line that `tracking.Recorder` prints after an evaluation
-_TESTED = re.compile(rb"^\S+ (\d+)/\d+ (?:.* )?test_accuracy=([\d.]+) .*\n", re.MULTILINE)
+_TESTED = re.compile(rb"^\S+ (\d+)/(\d+) (?:.* )?test_accuracy=([\d.]+) .*\n", re.MULTILINE)
 _NOT_LEARNING = re.compile(rb"^\S+ does not learn: .*", re.MULTILINE)  # a line that may follow it
 _NOTICE = re.compile(
     rf"^(?:unlocked: )?(.* (?:{RESTARTS}|{CUT_SHORT}|{re.escape(BESIDE)}|is damaged).*)\n", re.MULTILINE
@@ -155,9 +155,9 @@ class Progress:
     def _relay_tests(self, runs: Iterable[str]) -> None:
         """Print the latest test accuracy of runs, once."""
         for name in runs:
-            for step, accuracy in _TESTED.findall(self._read_log(name) or b"")[-1:]:
+            for step, total, accuracy in _TESTED.findall(self._read_log(name) or b"")[-1:]:
                 STATUS.clear()
-                place = describe_progress(self.runs[name], int(step))
+                place = "the end" if step == total else describe_progress(self.runs[name], int(step))
                 self.call.say_once(f"{name}: test accuracy {100 * float(accuracy):.1f} % at {place}")
 
     def beginning(self) -> str:
