@@ -44,7 +44,7 @@ def test_a_checkout_has_its_own_files(tmp_path: Path, monkeypatch: pytest.Monkey
 )
 def test_snakemake_says_what_is_missing(module: str, told: str, tmp_path: Path) -> None:
     """Snakemake fails with one line on Windows, or in an environment that lacks a required package."""
-    (tmp_path / f"{module}.py").write_text(f"raise ModuleNotFoundError(name={module!r})")
+    (tmp_path / "sitecustomize.py").write_text(f"import sys; sys.modules[{module!r}] = None")  # it may be built in
     environment = flow.environment(PYTHONPATH=str(tmp_path))
     line = [sys.executable, "-m", "snakemake", "--cores", "1", "--snakefile", paths.ROOT / "Snakefile", "-n"]
     done = subprocess.run(line, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=300)

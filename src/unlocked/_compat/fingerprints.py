@@ -7,8 +7,8 @@ import functools
 import io
 import json
 import shutil
-import tarfile
 import tempfile
+import zipfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -47,12 +47,12 @@ def parts_of(code: Code, run: Run, known: Mapping[str, str] | None = None) -> di
 @functools.cache
 def code_at(commit: str) -> Code | None:
     """Return the package's code at a commit, or None if there is no repository that has the commit."""
-    if (packed := git("archive", commit or "no-commit", "src/unlocked")) is None:
+    if (packed := git("archive", "--format=zip", commit or "no-commit", "src/unlocked")) is None:
         return None
     folder = tempfile.mkdtemp()
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extractall(folder, filter="data")
+    with zipfile.ZipFile(io.BytesIO(packed)) as archive:
+        archive.extractall(folder)
     return Code(Path(folder) / "src" / "unlocked")
 
 

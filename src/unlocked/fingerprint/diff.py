@@ -12,8 +12,8 @@ import os
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
+import zipfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -127,7 +127,7 @@ def _keep_precision(run: Run) -> dict[str, str]:
 
 def _ask_commit(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] | None) -> dict[str, Any]:
     """Return the answer to `QUESTION` that the code of a commit gives."""
-    code = "archive", "--end-of-options", commit, "src", "configs", "workflow"
+    code = "archive", "--format=zip", "--end-of-options", commit, "src", "configs", "workflow"
     packed = git(*code, "paper_figures/*/runs.csv") or git(*code)  # shipped scales plan the runs of these tables
     if packed is None:
         raise SettingError("--stale", commit, "must be a commit of the repository that this code is in")
@@ -136,8 +136,8 @@ def _ask_commit(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] |
         {"paper": run.paper, **plain(run, later=False), "runtime": _keep_precision(run)} for run in runs.values()
     ]
     with tempfile.TemporaryDirectory() as folder:
-        with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-            archive.extractall(folder, filter="data")
+        with zipfile.ZipFile(io.BytesIO(packed)) as archive:
+            archive.extractall(folder)
         for path in (Path("configs", kind, f"{scale}.yaml") for kind in ("scales", "pilot") for scale in scales):
             if (paths.ROOT / path).is_file() and not (folder / path).exists():  # a scale that is not committed
                 shutil.copy(paths.ROOT / path, folder / path)
