@@ -47,6 +47,8 @@ def passes(run, condition):
     value = condition["value"]
     if key["name"] == "tags":
         return (value[0] in run["tags"]) == {"IN": True, "NIN": False}[op]
+    if (key["name"], op) == ("displayName", "IN"):
+        return run["displayName"] in value
     assert (key["section"], op) == ("summary", "!=")
     return run["summary"].get(key["name"]) != value
 
@@ -190,7 +192,7 @@ def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("scale", ["reduced", "photographs"])
+@pytest.mark.parametrize("scale", ["reduced", "photographs", "paper"])
 def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
     """The server gets every run of the shipped table, with all steps of its history and its final accuracy."""
     sources = Sources(read_plan(scale), tmp_path / "results", FIGURES)

@@ -150,8 +150,10 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
         return []
     reports = library()
     filters = f"{tagged(f'scale:{sources.plan.scale.name}')} and Metric('Name') in {[one.run_id for one in runs]}"
-    plotted = dict.fromkeys(metric for own in item.config.panels.values() for metric in own)
-    plotted |= dict.fromkeys(logged(runs) & {"recent_loss"})  # the only curve within the first epoch
+    known = logged(runs)
+    is_early = "test_accuracy" not in known  # any metric may still come
+    plotted = {metric: None for own in item.config.panels.values() for metric in own if is_early or metric in known}
+    plotted |= dict.fromkeys(known & {"recent_loss"})  # the only curve within the first epoch
     drawn = [panel("over_epochs", metric, place, len(runs)) for place, metric in enumerate(plotted)]
     return [
         reports.P(f"Unfinished: {'; '.join(f'{one.run_id}, {one.unfinished}' for one in runs)}."),
