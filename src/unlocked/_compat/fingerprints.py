@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import atexit
 import functools
-import io
 import json
 import shutil
 import tempfile
-import zipfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from unlocked import fingerprint
 from unlocked.fingerprint import Code, history
-from unlocked.fingerprint.source_index import git
+from unlocked.fingerprint._commit import unpack_commit
 from unlocked.papers.run import Run
 
 LATER = "844e00ddb9803029c64f60e1cb5cc7f8bd414dee"  # gives the results of 0.1.0, except for rounding
@@ -47,12 +45,10 @@ def parts_of(code: Code, run: Run, known: Mapping[str, str] | None = None) -> di
 @functools.cache
 def code_at(commit: str) -> Code | None:
     """Return the package's code at a commit, or None if there is no repository that has the commit."""
-    if (packed := git("archive", "--format=zip", commit or "no-commit", "src/unlocked")) is None:
-        return None
     folder = tempfile.mkdtemp()
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    with zipfile.ZipFile(io.BytesIO(packed)) as archive:
-        archive.extractall(folder)
+    if not unpack_commit(commit or "no-commit", folder, "src/unlocked"):
+        return None
     return Code(Path(folder) / "src" / "unlocked")
 
 

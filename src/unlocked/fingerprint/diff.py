@@ -6,14 +6,12 @@ would contain, however modules have moved or the fingerprint itself has changed 
 
 from __future__ import annotations
 
-import io
 import json
 import os
 import shutil
 import subprocess
 import sys
 import tempfile
-import zipfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,7 +22,7 @@ from unlocked._utils import paths
 from unlocked._utils.units import human_time, plural
 from unlocked.errors import SettingError
 from unlocked.fingerprint import history
-from unlocked.fingerprint.source_index import git
+from unlocked.fingerprint._commit import unpack_commit
 from unlocked.settings import plain
 
 if TYPE_CHECKING:
@@ -127,17 +125,14 @@ def _keep_precision(run: Run) -> dict[str, str]:
 
 def _ask_commit(commit: str, runs: Mapping[str, Run], overrides: Sequence[str] | None) -> dict[str, Any]:
     """Return the answer to `QUESTION` that the code of a commit gives."""
-    code = "archive", "--format=zip", "--end-of-options", commit, "src", "configs", "workflow"
-    packed = git(*code, "paper_figures/*/runs.csv") or git(*code)  # shipped scales plan the runs of these tables
-    if packed is None:
-        raise SettingError("--stale", commit, "must be a commit of the repository that this code is in")
     scales = sorted({run.scale for run in runs.values()}) if overrides is not None else []
     settings = [
         {"paper": run.paper, **plain(run, later=False), "runtime": _keep_precision(run)} for run in runs.values()
     ]
     with tempfile.TemporaryDirectory() as folder:
-        with zipfile.ZipFile(io.BytesIO(packed)) as archive:
-            archive.extractall(folder)
+        if not unpack_commit(commit, folder, "src", "configs", "workflow"):
+            raise SettingError("--stale", commit, "must be a commit of the repository that this code is in")
+        unpack_commit(commit, folder, "paper_figures/*/runs.csv")  # if any: shipped scales plan these tables' runs
         for path in (Path("configs", kind, f"{scale}.yaml") for kind in ("scales", "pilot") for scale in scales):
             if (paths.ROOT / path).is_file() and not (folder / path).exists():  # a scale that is not committed
                 shutil.copy(paths.ROOT / path, folder / path)
