@@ -1,7 +1,6 @@
 """Tests the intermediate target: the gradient of the next block's auxiliary loss."""
 
 from dataclasses import replace
-from unittest import mock
 
 import pytest
 import torch
@@ -9,7 +8,6 @@ from torch import nn
 from torch.nn.functional import cross_entropy
 
 from forward_gradient.conftest import SPACES, assert_as_reference, assert_same, dense_net, registered, small_net
-from unlocked import registry
 from unlocked.forward_gradient import Guess, Method, Target, guesses, targets
 from unlocked.forward_gradient.memory import peak_bytes
 
@@ -73,10 +71,3 @@ def test_a_target_of_ones_own_may_use_all_three_losses():
     with registered(targets, every):
         for guess in ("local", "random"):
             assert_as_reference(deep_net(), Method("every", guess))
-
-
-def test_a_target_of_ones_own_may_have_this_name():
-    with mock.patch.dict(targets.TARGETS), mock.patch.dict(registry.ORIGINS):
-        targets.register(Target("intermediate", "mine", "#000000", function=lambda _, own: own, uses_heads=True))
-        found = deep_net().estimate("intermediate", "local").gradients
-    assert_same(found, deep_net().estimate("local", "local").gradients)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from dataclasses import replace
 from typing import Any
 
@@ -91,7 +93,7 @@ def test_a_target_of_ones_own_is_replaced_when_it_is_registered_again() -> None:
         targets.register(again := replace(BOTH, function=torch.minimum))
         assert Method("both", "local").of_target is again
         with pytest.raises(SettingError, match="registered already"):
-            targets.register(replace(BOTH, name="local"))
+            targets.register(replace(BOTH, name="intermediate"))
 
 
 @pytest.mark.parametrize(
@@ -159,3 +161,8 @@ def test_redrawn_auxiliaries_come_from_their_seed_and_leave_the_classifier() -> 
     assert not torch.equal(first["auxiliaries.0.0.weight"], second["auxiliaries.0.0.weight"])
     assert all(torch.equal(first[name], again[name]) for name in first)
     assert torch.equal(small_net().state()["auxiliaries.2.3.weight"], first["auxiliaries.2.3.weight"])
+
+
+def test_submodules_are_attributes_of_the_package_without_importing_torch() -> None:
+    code = "from unlocked import forward_gradient as f; import sys; f.guesses, f.targets; exit('torch' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)

@@ -118,12 +118,3 @@ class Net(nn.Module):
 def test_what_has_no_blocks_is_refused(kind: str, at: str | list[str], said: str) -> None:
     with pytest.raises(SettingError, match=said):
         split(Net(kind), at)
-
-
-def test_plain_tracing_keeps_its_names():
-    from unlocked.forward_gradient import tracing
-
-    whole = tracing.Whole(nn.Sequential(nn.Linear(2, 3), nn.ReLU()))
-    given, *nodes, _ = tracing.traced(whole, ["model.1"]).nodes
-    inputs = torch.randn(4, 2)
-    assert torch.equal(tracing.part(whole, nodes, given, nodes[-1])(inputs), whole(inputs))

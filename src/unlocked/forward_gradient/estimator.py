@@ -32,12 +32,12 @@ from torch.utils._pytree import tree_map_only
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import forward_mode, guesses, measures, passes, repeated, spaces, span
-from unlocked.forward_gradient._relay import Relay
 from unlocked.forward_gradient.checkpoints import never_reentrant
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
 from unlocked.forward_gradient.projection import coefficient
+from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.spaces import Vector
 from unlocked.registry import check_shape, is_users
 

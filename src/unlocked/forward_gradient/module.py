@@ -22,12 +22,12 @@ from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient import guesses, tracing
 from unlocked.forward_gradient._guess_state import GuessStates
-from unlocked.forward_gradient._relay import Relay
 from unlocked.forward_gradient.accumulate import count_wrappers, is_averaged, with_gradients, without_hooks
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
 from unlocked.forward_gradient.measures import Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, run, trainable
+from unlocked.forward_gradient.relay import Relay
 
 RESNET = ("conv1", "bn1", "relu", "maxpool", "layer1", "layer2", "layer3", "layer4", "avgpool", "fc")
 

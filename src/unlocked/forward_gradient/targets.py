@@ -59,6 +59,7 @@ class Target:
 
 
 TARGETS: dict[str, Target] = {}  # in order of registration
+SHIPPED: set[str] = set()  # built-in targets; only others can be replaced
 
 
 def list_common_checks(entry: Any) -> tuple[tuple[object, str], ...]:
@@ -84,14 +85,13 @@ def register(target: Target) -> None:
         target: The target to add.
 
     Raises:
-        SettingError: If the name is `global` or `local`, or if the fields are invalid or contradict each other.
+        SettingError: If the name belongs to a built-in target, or if the fields are invalid or contradict each other.
     """
-    shipped = TARGETS.keys() & {"global", "local"}  # programs may have an `intermediate` of their own
     losses = [None, *["net"] * target.uses_net, *["head"] * target.uses_heads, *["next"] * target.uses_next]
     check(
         "target",
         target.name,
-        shipped,
+        SHIPPED or TARGETS,
         *list_common_checks(target),
         (len(losses) == 1, "must come from somewhere: uses_net, uses_heads, uses_next"),
         (target.loss not in losses, "needs as loss: net, head, next (one that it uses), or None"),
@@ -105,3 +105,4 @@ get = TARGETS.__getitem__
 register(Target("global", "global", "#000000", "backpropagation", uses_net=True, loss="net"))
 register(Target("local", "local", "#CC79A7", "local learning", lambda _whole, own: own, uses_heads=True, loss="head"))
 register(Target("intermediate", "intermediate", "#E69F00", "", lambda *given: given[2], uses_next=True, loss="next"))
+SHIPPED.update(TARGETS)

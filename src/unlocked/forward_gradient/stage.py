@@ -13,10 +13,9 @@ from torch.nn.functional import cross_entropy
 from torch.utils._pytree import tree_map_only
 
 from unlocked.errors import MachineError, SettingError, named
-from unlocked.forward_gradient._messages import Messages
-from unlocked.forward_gradient._relay import Relay
 from unlocked.forward_gradient.forward_mode import compute_jvp
 from unlocked.forward_gradient.guesses import Draw
+from unlocked.forward_gradient.messages import Messages
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.module import ForwardGradient
 from unlocked.forward_gradient.passes import (
@@ -28,6 +27,7 @@ from unlocked.forward_gradient.passes import (
     frozen_statistics,
     run,
 )
+from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.spaces import Moving
 from unlocked.settings import plain
 
