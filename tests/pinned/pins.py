@@ -1,0 +1,105 @@
+"""What no change may alter unnoticed: the ids of runs, the shipped numbers, and a tiny training of each kind.
+
+The files beside this one hold their values. `python tests/pinned/pins.py runs` writes `runs.json` anew, and so do
+`numbers` and `trainings`.
+"""
+
+import hashlib
+import json
+import re
+import sys
+import tempfile
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+
+from unlocked.planning import config
+from unlocked.planning.plan import Plan
+from unlocked.settings import flatten
+from unlocked.store import integrity, record
+from unlocked.training import runner
+
+HERE = Path(__file__).parent
+SHIPPED = config.ROOT / "paper_figures"
+# The metrics that are compared, with their relative tolerance. Between instruction sets, losses have differed by less
+# than 2e-5 and cosines by up to 1e-2. Accuracies are left out, because they jump if rounding flips an image.
+TOLERANCES = {"loss$": 1e-3, "^learning_rate$": 1e-6, "^consensus_distance": 1e-2, "^(estimate_)?cosine$": 5e-2}
+# Runs without a network, which share no settings with the others.
+STUDIES = {
+    "averaging": {"paper": "acid", "study": "averaging", "method": "acid", "workers": 8, "quadratic.horizon": 10},
+    "quadratic": {"paper": "acid", "study": "quadratic", "method": "acid", "workers": 8, "quadratic.horizon": 20},
+}
+
+
+def read_pins(name):
+    return json.loads((HERE / f"{name}.json").read_text())
+
+
+def summarise(texts):
+    return f"{len(texts)} {hashlib.sha256(' '.join(texts).encode()).hexdigest()[:16]}"
+
+
+def describe_runs(plan):
+    """Return for each item of a plan how many runs it can ask for, and a digest of their ids."""
+    return {name: summarise(sorted({*item.possible_runs, *item.runs})) for name, item in plan.items.items()}
+
+
+def describe_numbers():
+    """Return for each shipped CSV file of an item how many numbers it has, and a digest of them."""
+    described = {}
+    for folder in ("reduced", "photographs", "partial/paper"):
+        for path in sorted((SHIPPED / folder).glob("*/*.csv")):
+            numbers = pd.read_csv(path).select_dtypes("number").to_numpy(float).ravel()
+            described[path.relative_to(SHIPPED).as_posix()] = summarise([f"{number:.6g}" for number in numbers])
+    return described
+
+
+def list_trainings():
+    """Return the settings of the golden trainings by their names."""
+    trainings = {
+        name: {"paper": paper, **flatten(group["shared"]), **changes}
+        for paper, group in config.read_yaml(HERE / "trainings.yaml").items()
+        for name, changes in group["trainings"].items()
+    }
+    return trainings | STUDIES
+
+
+def find_tolerance(metric):
+    return next((tolerance for pattern, tolerance in TOLERANCES.items() if re.search(pattern, metric)), None)
+
+
+def find_changed_metrics(measured, pinned):
+    """Return the metrics of a training that differ from the pinned ones by more than rounding explains."""
+
+    def is_same(metric):
+        new, old = (np.array(values.get(metric, [])) for values in (measured, pinned))
+        return new.shape == old.shape and np.linalg.norm(new - old) <= find_tolerance(metric) * np.linalg.norm(old)
+
+    return [metric for metric in pinned if not is_same(metric)]
+
+
+def train_golden(name):
+    """Train a golden training, and return its losses, distances and cosines."""
+    run = config.run_from(list_trainings()[name] | {"runtime.wandb": "disabled"})
+    with tempfile.TemporaryDirectory() as results:
+        runner.train([run], Path(results))
+        history = record.load(integrity.folder_of(Path(results), run)).history
+    history = history[history["metric"].map(find_tolerance).notna()].dropna()
+    return {metric: [float(f"{value:.7g}") for value in rows["value"]] for metric, rows in history.groupby("metric")}
+
+
+def write_pins(name, values):
+    """Write a file of pins, with one line for each value on the second level."""
+    lines = json.dumps(values, indent=1).replace("\n   ", " ").replace("\n  ]", " ]")
+    (HERE / f"{name}.json").write_text(lines + "\n")
+
+
+if __name__ == "__main__":
+    makers = {
+        "runs": lambda: {scale: describe_runs(Plan(scale)) for scale in config.SCALES},
+        "numbers": describe_numbers,
+        "trainings": lambda: {name: train_golden(name) for name in list_trainings()},
+    }
+    for wanted in sys.argv[1:]:
+        write_pins(wanted, makers[wanted]())
