@@ -179,9 +179,9 @@ class Recorded(async_gossip.ModelVectors):
         self.asked = (0, 0.0)  # number of events before the last request, and its time
         super().__init__(*arguments)
 
-    def step(self, by_hand: bool = False) -> None:
+    def step(self) -> None:
         moved = self.read - torch.cat([p.as_strided((p.numel(),), (1,)) for p in self.parameters]).detach()
-        super().step(by_hand)
+        super().step()
         self.events.append(("gradient", self.last, moved.tolist()))
 
     def offer(self, *arguments: Any) -> None:

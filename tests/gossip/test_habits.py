@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import torch
 
-from gossip.test_steps import ACID, CHANGES, backward, flat, network
+from gossip.test_steps import ACID, CHANGES, backward, flat, network, step_after_change
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.distributed.parameters import ModelVectors
 
@@ -41,7 +41,7 @@ def test_weights_that_come_back_are_the_old_ones(change: str, era: int) -> None:
     worker = ModelVectors([*model.parameters()], ACID)
     for _ in range(2):
         model[0].weight.data.mul_(3)  # as many steps of an optimiser would
-        worker.defer_step(by_hand=False)
+        worker.defer_step()
     CHANGES[change](model)
-    worker.step(worker.is_edited())
+    step_after_change(worker)
     assert worker.era == era

@@ -40,6 +40,13 @@ def flat(model: nn.Module) -> torch.Tensor:
     return torch.cat([p.detach().flatten() for p in model.parameters()]).clone()
 
 
+def step_after_change(worker: ModelVectors) -> None:
+    """Make a step as `AsyncGossip` does: loads and edits come first."""
+    if worker.needs_comparison():
+        worker.accept(worker.find_change())
+    worker.step()
+
+
 def loaded(model: nn.Module) -> None:
     model.load_state_dict({name: value + 1 for name, value in model.state_dict().items()})
 
@@ -103,14 +110,14 @@ def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
     before = flat(model)
     CHANGES[kind](model)
     moved = flat(model) - before
-    worker.step(worker.is_edited())
+    step_after_change(worker)
     is_loaded = torch.cat([part.any().expand_as(part) for part in moved.split([32, 8, 16, 2])]) & bool(worker.era)
     assert bool(worker.era) == (moved.norm() > 0.1 * before.norm() and ".data" not in kind)
     torch.testing.assert_close(worker.x, torch.where(is_loaded, flat(model), x + moved))
     torch.testing.assert_close(worker.x_tilde, torch.where(is_loaded, flat(model), x_tilde + moved))
     worker.copy_to_model()
     torch.testing.assert_close(flat(model), worker.x, rtol=0, atol=0)
-    assert not worker.is_edited()
+    assert not worker.has_moved()
 
 
 @pytest.mark.parametrize("shared", [False, True])
@@ -119,7 +126,7 @@ def test_long_vectors_give_the_same_bits(monkeypatch: pytest.MonkeyPatch, shared
     ends = []
     for cached in (1000, 7):
         monkeypatch.setattr("unlocked.gossip.distributed.vectors.CACHED", cached)
-        monkeypatch.setattr(parameters, "LONG", cached)
+        monkeypatch.setattr(parameters, "FUSED_LENGTH", cached)
         torch.manual_seed(0)
         weights = [torch.randn(3, 5).t(), torch.empty(0), torch.randn(()), torch.randn(4, 6)]
         weights += [weights[0].t()] * shared
@@ -145,11 +152,11 @@ def test_replaced_weights_are_an_era(monkeypatch: pytest.MonkeyPatch) -> None:
     eras = []
     for change in ("nothing", "clipped", "a layer drawn anew", "a checkpoint", "nothing", "a checkpoint"):
         CHANGES[change](model)
-        worker.step(worker.is_edited())
+        step_after_change(worker)
         worker.copy_to_model()
         eras.append(worker.era)
     assert eras == [0, 1, 1, 1, 1, 2]
-    monkeypatch.setattr(parameters, "APART", 0.0)
+    monkeypatch.setattr(parameters, "ERA_SECONDS", 0.0)
     assert worker.era == 0
 
 
@@ -171,7 +178,7 @@ def test_a_diverged_worker_spoils_nobody_and_can_start_anew() -> None:
     assert peer.x.isfinite().all()
     worker.copy_to_model()
     model.load_state_dict(good)
-    worker.step(worker.is_edited())
+    step_after_change(worker)
     assert torch.equal(worker.x, flat(model))
     assert torch.equal(worker.x_tilde, flat(model))
 

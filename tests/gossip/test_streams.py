@@ -185,7 +185,8 @@ def test_compression_sends_fewer_bytes_until_weights_are_replaced() -> None:
         new = 100 * torch.randn(20_000, generator=draws, dtype=torch.float64)
         for worker in pair.workers:
             worker.vectors.parameters[0].copy_(new + 0.01 * torch.randn(20_000, generator=draws))
-            worker.vectors.step(by_hand=True)
+            worker.vectors.accept(worker.vectors.find_change())
+            worker.vectors.step()
         before = pair.total()
         pair.average(2)
         assert_same(pair.total(), before)

@@ -22,7 +22,7 @@ BLOCK = 256  # entries that share a scale, which is a float32
 
 def bits_of(compression: Any) -> int | None:
     """Return the bits per entry for the setting `compression`, or None for exact vectors."""
-    if compression is None or compression == "none":
+    if compression is None:
         return None
     if compression not in BITS:
         raise SettingError("compression", compression, "must be None, or the bits per value: 16, 8 or 4")

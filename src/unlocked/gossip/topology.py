@@ -33,22 +33,8 @@ class Graph:
     least: int  # smallest number of workers
     lacks: Callable[[int], str]  # returns what is wrong with a number of workers, or an empty string
 
-    def __call__(self, workers: int, seed: int) -> nx.Graph:
-        """Return `build(workers, seed)`: in version 0.1.0 `GRAPHS` had the functions themselves."""
-        return self.build(workers, seed)
 
-
-class Graphs(dict[str, Graph]):
-    """Kinds of graphs by name.
-
-    A plain function as value, as in version 0.1.0, is converted to a `Graph` with its name as title.
-    """
-
-    def __setitem__(self, name: str, kind: Graph | Build) -> None:
-        super().__setitem__(name, kind if isinstance(kind, Graph) else Graph(name, kind, 2, lambda workers: ""))
-
-
-GRAPHS: dict[str, Graph] = Graphs()
+GRAPHS: dict[str, Graph] = {}
 
 
 def graph(
@@ -79,7 +65,7 @@ def graph(
     return register
 
 
-def power_of_two(workers: int) -> str:
+def explain_invalid_size(workers: int) -> str:
     """Return an error text if `workers` is not a power of two, otherwise an empty string."""
     below = 1 << (int(workers).bit_length() - 1)
     return "" if workers == below else f"must be a power of two (e.g. {below} or {2 * below})"
@@ -96,7 +82,7 @@ def complete(workers: int, seed: int) -> nx.Graph:
     return nx.complete_graph(workers)
 
 
-@graph("exponential", lacks=power_of_two)
+@graph("exponential", lacks=explain_invalid_size)
 def exponential(workers: int, seed: int) -> nx.Graph:
     """Connect workers that are 1, 2, 4, ... apart on a ring.
 
@@ -111,7 +97,7 @@ def exponential(workers: int, seed: int) -> nx.Graph:
     return result
 
 
-@graph("hypercube", lacks=power_of_two)
+@graph("hypercube", lacks=explain_invalid_size)
 def hypercube(workers: int, seed: int) -> nx.Graph:
     """Connect workers whose numbers differ in one binary digit."""
     dimension = workers.bit_length() - 1

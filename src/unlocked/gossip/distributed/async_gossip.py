@@ -160,17 +160,15 @@ class AsyncGossip:
         self._distance = math.nan  # consensus distance in the last mean
         self.is_closed = self._sharing = self._is_reading = False
         self._joining = _guest is not None  # if so, its weights go into no mean
-        self._steps = Steps(model, optimizer, self._vectors, self._after_step, within, self._grow)
-        try:
-            self._connect(group, rate, seed=seed, paced=wait, bits=bits, fixed_count=is_regular, in_turn=is_regular)
-        except BaseException:
-            self._steps.close()
-            raise
-        self._steps.follow_changes(self._averaging)
+        self._connect(
+            group, optimizer, rate, seed=seed, paced=wait, bits=bits, fixed_count=is_regular, in_turn=is_regular
+        )
         _UNCLOSED.add(self)
 
-    def _connect(self, group: start.Group | start.Guest, rate: float, **options: Any) -> None:
-        """Connect to the service and to the neighbours. Averagings start with the first step."""
+    def _connect(
+        self, group: start.Group | start.Guest, optimizer: torch.optim.Optimizer, rate: float, **options: Any
+    ) -> None:
+        """Connect to the optimiser, the service and the neighbours. Averagings start with the first step."""
         alone = len(self._graph) == 1
         here = interface_address("lo" if alone else os.environ.get(start.INTERFACE, "lo"))
         channel, key = (None, b"") if alone else group.service(here)
@@ -178,10 +176,17 @@ class AsyncGossip:
         self._averaging = Averaging(
             self._vectors, self._graph, node, rate=rate, key=key, timeout=self.timeout, **options
         )
+        self._steps = Steps(
+            self._model, optimizer, self._vectors, self._averaging, self._after_step, self._within, self._grow
+        )
         self._service: Client | None = None
         if channel is not None:
-            self._service = Client(channel, self._averaging, here, self._sample)
-            self._service.workers = group.meet(self._averaging, here, self._service)
+            try:
+                self._service = Client(channel, self._averaging, here, self._sample)
+                self._service.workers = group.meet(self._averaging, here, self._service)
+            except BaseException:
+                self._steps.close()
+                raise
 
     @classmethod
     def join(
@@ -246,20 +251,20 @@ class AsyncGossip:
         if self._service is not None:
             self._service.say("about", start.describe_model(self._model, parameters))
 
-    def _after_step(self, by_hand: bool) -> None:
-        """Handle a step of the optimiser. `by_hand` tells whether anything else has changed the model as well."""
+    def _after_step(self) -> None:
+        """Handle a step of the optimiser."""
         self._counts["steps"] += 1
         if self._counts["steps"] % self._every:
-            self._vectors.defer_step(by_hand)
+            self._vectors.defer_step()
             if self._averaging.frozen:
                 self._averaging.resume()
         else:
-            self._publish_step(by_hand)
+            self._publish_step()
         log, every = self._log
         if log is not None and self._counts["steps"] % every == 0:
             log({name: value for name, value in self.statistics().items() if isinstance(value, (int, float))})
 
-    def _publish_step(self, by_hand: bool) -> None:
+    def _publish_step(self) -> None:
         """Add the model's change to x, start the averagings that are due, and copy the current x to the model."""
         now = time.perf_counter()
         if self._stepped is not None:  # the first gradient is not timed, because it often takes much longer
@@ -274,7 +279,7 @@ class AsyncGossip:
             self._wait(lambda: not self._averaging.must_wait())
         if self._averaging.frozen:
             self._averaging.resume()
-        self._averaging.after_step(lambda: self._vectors.step(by_hand))
+        self._averaging.after_step(self._vectors.step)
         self._copy_to_model()
 
     def _copy_to_model(self) -> None:

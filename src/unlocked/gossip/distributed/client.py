@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
-from unlocked.errors import SettingError, named
+from unlocked.errors import named
 from unlocked.gossip.distributed import buffers
 from unlocked.gossip.distributed.averaging import DIAL_SECONDS, LOG, MAX_RETRY_SECONDS, Averaging
 from unlocked.gossip.distributed.means import Plan, Shown, Verdict
@@ -76,10 +76,6 @@ class Client:
 
     The lock of `averaging` guards the attributes.
     """
-
-    def __new__(cls, *arguments: Any, **options: Any) -> Client:
-        """Given the three arguments of earlier releases, make a client with their interface."""
-        return super().__new__(_ArrayClient if cls is Client and len(arguments) + len(options) == 3 else cls)
 
     def __init__(self, channel: Channel, averaging: Averaging, host: str, sample: Callable[[], Sample]) -> None:
         """`host` is this worker's address. `sample` is called in other threads, and may wait for `changed`."""
@@ -160,14 +156,6 @@ class Client:
             warn_apart(self._averaging.rank, apart)
         self._missing = missing
         self._apart = self._apart | apart
-
-    def notice_missing(self, missing: set[int], seconds: float) -> None:
-        """Warn of workers that are newly missing from a mean."""
-        self.notice(Verdict(), missing, seconds)
-
-    def ask(self, word: str, array: np.ndarray, length: int, seconds: float) -> None:
-        """Request the mean of an array. Only a client with the three arguments of earlier releases can."""
-        raise SettingError("ask", word, "needs Client(channel, averaging, vector); else call mean(word, seconds)")
 
     def report(self, gradients: int, seconds: float) -> None:
         """Report the number of gradients so far and the seconds that they took.
@@ -322,44 +310,6 @@ class Client:
             self.say("broken", attempt, named(error))
         finally:
             reduction.close()
-
-
-NOBODY: tuple[list[int], float, Any] = ([], math.nan, None)  # `_ArrayClient.mean` after a failure
-
-
-class _ArrayClient(Client):
-    """The interface of earlier releases: means of one array, which `ask` requests and the attribute `mean` receives."""
-
-    mean: Any = None  # ranks, consensus distance and array, once received
-
-    def __init__(self, channel: Channel, averaging: Averaging, vector: Callable[[], np.ndarray]) -> None:
-        """`vector` returns this worker's array for means that other workers request."""
-        self._vector = vector
-        self._given: np.ndarray | None = None  # to `ask`, until the mean arrives
-        self._asking = threading.Lock()
-        self._latest = object()  # stands for the last request
-        super().__init__(channel, averaging, channel.sock.getsockname()[0], self._make_sample)
-
-    def _make_sample(self) -> Sample:
-        given = self._given
-        return Sample(np.array(self._vector() if given is None else given), "", True, {})
-
-    def ask(self, word: str, array: np.ndarray, length: int, seconds: float) -> None:
-        """Request a mean by `share` or `ask`. The distance is over the whole array, whatever the `length`."""
-        with self._averaging.changed:
-            self.mean = None
-            self._latest = object()
-            start_thread(self._fetch_mean, self._latest, word, array, seconds)
-
-    def _fetch_mean(self, request: object, word: str, array: np.ndarray, seconds: float) -> None:
-        with self._asking:
-            self._given = array
-            verdict, result = Client.mean(self, word, seconds)
-            self._given = None
-        with self._averaging.changed:
-            if request is self._latest:
-                self.mean = NOBODY if result is None else (verdict.ranks, verdict.distance, result.x)
-                self._averaging.changed.notify_all()
 
 
 def leave_to_parent() -> None:

@@ -29,12 +29,8 @@ from unlocked.gossip.distributed._edits import Change, Edits
 from unlocked.gossip.distributed.vectors import Vectors, copy
 from unlocked.gossip.momentum import Constants, average_, descend_
 
-REPLACEMENT_FRACTION = (
-    0.1  # fraction of the parameters' norm above which a manual change counts as a replacement of the weights
-)
-FUSED_LENGTH = (
-    2**23
-)  # entries from which it pays to update the vectors and the model together; shorter ones stay cached
+REPLACEMENT_FRACTION = 0.1  # of the parameters' norm; a larger change by hand replaces the weights
+FUSED_LENGTH = 2**23  # entries from which it pays to update vectors and model together; shorter ones stay cached
 ERA_SECONDS = 60.0  # seconds for which a worker with replaced weights does not average with workers that have old ones
 
 
@@ -158,11 +154,6 @@ class Watch:
         self.accept(self._known)
         return None
 
-    def check(self) -> None:
-        """Raise `SettingError` if new parameters are trained, or if known ones have changed their dtype or device."""
-        if self.find_new_parameters() is not None:
-            raise SettingError("model", "its trained parameters", "must be those that it had")
-
 
 class ModelVectors(Vectors):
     """The vectors of a worker that trains a model. `read` contains the values that the model last received."""
@@ -254,11 +245,9 @@ class ModelVectors(Vectors):
         self._deferred = self.pieces(self._lead.data)  # unused between the outer optimiser's steps
         self.outer = outer([self._lead])
 
-    def defer_step(self, by_hand: bool) -> None:
-        """Continue after an optimiser step that is not yet added to x. `by_hand` is as in `step`."""
+    def defer_step(self) -> None:
+        """Continue after an optimiser step that is not yet added to x."""
         with self.changed:
-            if by_hand:
-                self.accept(self.find_change())
             self._end_step(self._deferred)
             self._remember()
 
@@ -287,14 +276,9 @@ class ModelVectors(Vectors):
         self.is_stepping = False
         self.edits.end_step()
 
-    def step(self, by_hand: bool = False) -> None:
-        """Add the model's change to x and x_tilde, then copy the new x to `read`. `copy_to_model` has to follow.
-
-        `by_hand` says that the change is a load or an edit.
-        """
+    def step(self) -> None:
+        """Add the model's change to x and x_tilde, then copy the new x to `read`. `copy_to_model` has to follow."""
         with self.locked():
-            if by_hand:
-                self.accept(self.find_change())
             self._follow()
             self._shown = self.moves
 
@@ -378,10 +362,10 @@ class ModelVectors(Vectors):
         return now - self.read
 
     def advance(self, ahead: Tensor) -> None:
-        """Add a change that `model_delta` returned to the model, which has received x. The next `step` adds it to x."""
+        """Add a change that `preview` returned to the model, which has received x. The next `step` adds it to x."""
         copy_all(self.list_values(), self.pieces(self.read + ahead.to(self.x)), self._alike)
         if ahead.any():
-            self.defer_step(by_hand=False)
+            self.defer_step()
 
     def _is_unchanged(self, index: int) -> bool:
         """Return whether a parameter has the values that the last step gave it."""
@@ -391,7 +375,7 @@ class ModelVectors(Vectors):
         """Note that a parameter is about to be loaded. Return whether x may be replaced at the next step."""
         with self.locked():
             if self.is_stepping:
-                self.defer_step(by_hand=False)
+                self.defer_step()
             self.edits.count_load(index, self._is_unchanged(index))
             return bool(self.edits.loads)
 

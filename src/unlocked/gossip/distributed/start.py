@@ -60,7 +60,7 @@ def serialise_graph(graph: str | nx.Graph) -> Any:
 
 
 def build_custom_graph(edges: list[Any], workers: int) -> nx.Graph:
-    """Build a custom graph from the edges that `plain` returned.
+    """Build a custom graph from the edges that `serialise_graph` returned.
 
     Raises `SettingError` if the graph does not connect exactly these workers, or if a weight is invalid.
     """
@@ -255,11 +255,11 @@ class Guest:
         self._channel = channel_to(host, port, self._key, self.rank, invited=True)
         return welcome_on(self._channel)
 
-    def agree(self, model: nn.Module | None, parameters: list[Tensor], _settings: Any) -> None:
+    def agree(self, model: nn.Module, parameters: list[Tensor], _settings: Any) -> None:
         """Check that the model has as many trained parameters as the others'. It gets their values later."""
         if (count := length(parameters)) != self._length:
             raise SettingError("model", f"{count} to train", f"must be the other workers', which trains {self._length}")
-        if model is not None and layout_of(parameters, model) != self._layout:
+        if layout_of(parameters, model) != self._layout:
             raise SettingError("model", "its parameters", "must have the other workers' shapes, types and strides")
 
     def service(self, _here: str) -> tuple[Channel, bytes]:

@@ -37,19 +37,17 @@ def _hook_all_optimizers() -> None:
 
 
 class Steps:
-    """Calls `after(by_hand)` after every step of an optimiser.
-
-    `by_hand` tells whether anything but the optimiser has changed the model since the previous step.
-    """
+    """Calls `after` after every step of an optimiser. Before it, brings loads and edits of the model to the vectors."""
 
     def __init__(
         self,
         model: nn.Module,
         optimizer: torch.optim.Optimizer,
         vectors: ModelVectors,
-        after: Callable[[bool], None],
-        within: dist.ProcessGroup | None = None,
-        grow: Callable[[list[Tensor]], None] = lambda _: None,
+        averaging: Averaging,
+        after: Callable[[], None],
+        within: dist.ProcessGroup | None,
+        grow: Callable[[list[Tensor]], None],
     ) -> None:
         """`grow` is called with the parameters to average when there are new ones.
 
@@ -60,7 +58,7 @@ class Steps:
         self._after = after
         self.watch = Watch(model, optimizer, vectors.parameters)
         self._grow = grow
-        self._by_hand = self._inside = False
+        self._inside = False
         self._made = 0  # steps that the optimiser's hooks have reported
         # set by a direct call of `optimizer.step()`: the smallest parameter, its gradient, and the gradient's version
         self._used: tuple[Tensor, Tensor, int] | None = None
@@ -75,29 +73,27 @@ class Steps:
         self._guarded = False
         self._model = model
         self._hooked = hooked
-        self._averaging: Averaging | None = None
-        self._load_hooks: list[Any] = []
-
-    def follow_changes(self, averaging: Averaging) -> None:
-        """From now on, bring loads and edits to the vectors before each step, so that `by_hand` is always False."""
         self._averaging = averaging
+        self._load_hooks: list[Any] = []
+        self._hook_loads()
+        _hook_all_optimizers()
+        _OPEN.add(self)
+
+    def _hook_loads(self) -> None:
+        """Follow the loads of the parameters that are averaged now."""
         self._known = {*map(id, self._vectors.parameters)}
         for hook in self._load_hooks:
             hook.remove()
 
         def before_load(index: int) -> None:
             if self._vectors.count_load(index):
-                averaging.freeze()  # or the old weights would reach neighbours that have loaded the new ones
+                self._averaging.freeze()  # or the old weights would reach neighbours that have loaded the new ones
 
         self._load_hooks = hook_loads(self._model, self._vectors.parameters, before_load)
-        _hook_all_optimizers()
-        _OPEN.add(self)
 
     def accept_change(self, is_final: bool = False) -> None:
         """Bring what was loaded or edited since the last step to the vectors."""
-        if self._averaging is None:
-            self._by_hand = self._vectors.is_edited()
-        elif is_final or self._vectors.needs_comparison():
+        if is_final or self._vectors.needs_comparison():
             change = self._vectors.find_change(is_final)
             if change.loaded:
                 self._averaging.hold()
@@ -130,7 +126,7 @@ class Steps:
         if make and self._hooks and self._made == before and result is not None and not self._vectors.has_moved():
             right = "made no step; a closure belongs in the optimiser's: step(lambda: optimizer.step(closure))"
             raise SettingError("step_fn", getattr(make, "__name__", make), right)
-        self._after(self._by_hand)
+        self._after()
         return result
 
     def check(self) -> None:
@@ -138,8 +134,8 @@ class Steps:
         if (parameters := self.watch.find_new_parameters()) is not None:
             self._grow(parameters)
             self.watch.accept(parameters)
-            if self._averaging is not None and self in _OPEN:
-                self.follow_changes(self._averaging)
+            if self in _OPEN:
+                self._hook_loads()
 
     def begin(self) -> None:
         """Prepare for a step, and `check` the trained parameters.
@@ -168,7 +164,7 @@ class Steps:
             used = [p for p in self._vectors.parameters if p.grad is not None]
             least = min(used, key=Tensor.numel, default=None)
             self._used = None if least is None else (least, least.grad, least.grad._version)
-            self._after(self._by_hand)
+            self._after()
 
     def _is_made(self) -> bool:
         """Return whether the training loop's own `optimizer.step()` has already used the current gradients.
