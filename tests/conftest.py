@@ -85,7 +85,7 @@ CORE = (
     *(f"gossip/test_{name}.py" for name in ("allreduce", "availability", "quadratic", "stacked", "workers", "guide")),
     *(f"forward_gradient/test_{name}.py" for name in ("golden", "estimator", "estimate_reference", "per_sample")),
     *(f"forward_gradient/test_{name}.py" for name in ("intermediate", "span", "predsim", "measures", "repeated")),
-    *("planning/", "store/", "training/test_loop.py", "test_optim.py", "test_promises.py", "test_old_names.py"),
+    *("planning/", "store/", "training/test_loop.py", "test_optim.py", "pinned/", "test_revision.py"),
     "workflow/test_borrowed_machine.py",
     "forward_gradient/test_stage.py::test_resumed_stages",
 )

@@ -53,7 +53,6 @@ BAD = {
     "train": "needs config files",
     "train --runs nothing": "run = 'nothing'",
     "train nowhere.yaml": "nowhere.yaml",
-    "train --list nowhere.json": "--list = 'nowhere.json': must be a list of runs",
     "data mnist": "mnist",
     "data imagenet --root nowhere": "image-net.org",
     "report --upload": "add --wandb",
@@ -94,16 +93,6 @@ def test_how_a_file_of_a_run_is_executed_is_an_option() -> None:
     """`--runtime` applies to config files as it does to runs of the plan, and overrides what the file says."""
     parsed = cli.parser().parse_args(["train", str(ROOT / "workflow/sweeps/run.yaml"), "--runtime", "threads=2"])
     assert [run.runtime.threads for run in cli.select_runs(parsed)[0]] == [2]
-
-
-def test_a_list_of_runs_that_an_earlier_version_wrote(tiny_run: Any, tmp_path: Path) -> None:
-    """`--list` selects all runs of the list, or those given by `--runs`, and the figures and tables that use them."""
-    runs = [tiny_run(seed=seed) for seed in (0, 1)]
-    path = tmp_path / "list.json"
-    path.write_text(json.dumps({"runs": [{"settings": run.settings(), "items": ["acid_figure_1"]} for run in runs]}))
-    for chosen, more in ((runs, []), (runs[1:], ["--runs", runs[1].id])):
-        found = cli.select_runs(cli.parser().parse_args(["train", "--list", str(path), *more]))
-        assert found == (chosen, {run.id: ["acid_figure_1"] for run in chosen})
 
 
 def test_data_describes_what_it_found(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -160,10 +149,7 @@ def test_changes_that_would_have_no_effect_are_refused(words, right, capsys):
 @pytest.mark.parametrize(
     "line",
     [
-        "plan --stale --json",
-        "plan --same-res --paper=acid",
         "train run.yaml --runs x",
-        "train --list runs --runtime threads=2",
         "runs --restore --against a.csv",
         "runs --against a.csv --out b.csv",
         "report --wandb --out page.html",

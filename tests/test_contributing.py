@@ -185,7 +185,7 @@ def test_the_new_setting_is_documented_and_refused_like_any_other(copy: Path) ->
         ("forward_gradient.guesses", '\nregister(Guess("local", "again", "#000000", "head"))\n', "another guess"),
         ("forward_gradient.guesses", '\nregister(Guess("hue", "hue", "red", "head"))\n', "colour"),
         ("forward_gradient.targets", '\nregister(Target("Far", "far", "#000000", ""))\n', "lower-case"),
-        ("report.statistics", "\n@statistic()\ndef mute(evidence):\n    return 1.0\n", "docstring"),
+        ("analysis.statistics", "\n@statistic()\ndef mute(evidence):\n    return 1.0\n", "docstring"),
     ],
 )
 def test_what_is_registered_wrongly_is_refused_when_it_is_registered(name: str, text: str, says: str) -> None:

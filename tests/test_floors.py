@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import subprocess
 import sys
@@ -10,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from unlocked import fingerprint
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
 
@@ -18,8 +18,7 @@ SOURCE = ROOT / "src" / "unlocked"
 FILES = sorted(SOURCE.rglob("*.py"))
 # Layers, from the lowest up. If several prefixes fit a module, the longest counts.
 ORDER = [
-    ["", "_compat.aliases"],  # errors, settings, seeding, _utils and the like
-    ["fingerprint"],
+    [""],  # errors, settings, seeding, _utils and the like
     ["gossip", "forward_gradient", "vision"],
     ["items"],
     ["papers"],
@@ -29,13 +28,8 @@ ORDER = [
     ["report"],
     ["tracking"],
     ["training"],
-    ["workflow", "_compat.run_lists"],
+    ["workflow"],
     ["cli", "__main__"],
-    [
-        f"_compat.{path.stem}"
-        for path in (SOURCE / "_compat").glob("[!_]*.py")
-        if path.stem not in ("aliases", "run_lists")
-    ],
 ]
 FLOORS = {prefix: number for number, prefixes in enumerate(ORDER) for prefix in prefixes}
 APART = {"gossip", "forward_gradient"}  # the methods, which do not import each other
@@ -55,10 +49,19 @@ def floor(module: str) -> tuple[int, str]:
 
 
 MODULES = {module_of(path): path for path in FILES}
-CODE = fingerprint.here().source
+
+
+def list_imports(module):
+    """Yield what a module imports, also inside functions."""
+    for node in ast.walk(ast.parse(MODULES[module].read_bytes())):
+        if isinstance(node, ast.Import):
+            yield from (alias.name for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            yield from (node.module, *(f"{node.module}.{alias.name}" for alias in node.names))
+
+
 IMPORTED = {
-    module: {name for name in CODE.module(module).imports if CODE.find(name)} - {"unlocked", module}
-    for module in MODULES
+    module: {name for name in list_imports(module) if name in MODULES} - {"unlocked", module} for module in MODULES
 }
 
 
@@ -118,11 +121,11 @@ def test_what_loads_nothing_heavy(code: str, heavy: str) -> None:
 
 def test_every_package_has_a_floor() -> None:
     packages = {path.parent.name for path in SOURCE.glob("*/__init__.py")}
-    assert packages - FLOORS.keys() == {"_compat", "_utils"}
+    assert packages - FLOORS.keys() == {"_utils"}
 
 
 def test_only_tracking_imports_wandb() -> None:
-    users = {module for module in MODULES if any(name.startswith("wandb") for name in CODE.module(module).imports)}
+    users = {module for module in MODULES if any(name.startswith("wandb") for name in list_imports(module))}
     assert {floor(module)[1] for module in users} == {"tracking"}
 
 

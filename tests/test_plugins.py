@@ -224,7 +224,7 @@ HARMLESS = {
 }
 
 
-def test_only_edits_that_can_change_results_change_the_fingerprint(forget):
+def test_only_edits_that_can_change_results_change_the_code(forget):
     def code_of(text):
         forget()
         script, helper = text.split("---")
@@ -247,7 +247,7 @@ def test_a_script_that_registers_again_trains_again(capsys):
         exec(f"{HEAD}lock = threading.Lock()\n{code.format(body)}", {})
         trainings.append(len(runner.train([run], Path("results"))))
     assert trainings == [1, 0, 1, 1, 1]
-    assert "has no fingerprint" in capsys.readouterr().err
+    assert "cannot be checked" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("method", ["baseline", "acid"])
@@ -541,14 +541,14 @@ def test_files_and_variables_that_a_plugin_reads_count(monkeypatch):
     assert [codes.index(code) for code in codes] == [0, 1, 2, 0]
 
 
-def test_preloading_without_the_plugin_does_not_fix_a_runs_fingerprint(forget, monkeypatch):
+def test_preloading_without_the_plugin_does_not_fix_a_runs_code(forget, monkeypatch):
     monkeypatch.setattr(runner, "SHARED", {})
     compare = f"{RING} with method=own"
-    ((_, run),) = list_pairs(plan_of(KINDS[compare][0], compare))
+    ((paper, run),) = list_pairs(plan_of(KINDS[compare][0], compare))
     forget()
     runner.preload(run)
     _plugins.load_plugins("mine.py")
-    assert "gossip rule own" in run.pieces
+    assert run.code != paper.code
 
 
 def test_an_edited_method_does_not_show_its_predecessors_value(forget):

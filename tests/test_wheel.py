@@ -187,7 +187,7 @@ def test_the_page_on_own_methods_can_be_followed(short: bool, site: Path, tmp_pa
     assert done.returncode == 0, done.stderr
     runs = [int(count) for count in re.findall(r"chosen: (\d+) runs", done.stderr)]
     assert runs == ([6] if short else [2, 2, 6])
-    assert "no fingerprint" not in done.stderr
+    assert "cannot be checked" not in done.stderr
     assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == sum(runs)
     for name in () if short else ("report.html", "wandb_report_forward_gradient.json"):
         assert "‡ direct feedback alignment" in (tmp_path / "results" / "quick" / name).read_text()

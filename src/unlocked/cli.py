@@ -58,23 +58,10 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--root": {"type": Path, "default": Path("data"), "help": "folder of the data sets"},
     "--out": {"type": Path, "help": "write to this file"},
     "--change": {**PAIRS, "help": "change settings of the config files, e.g. optim.lr=0.1"},
-    "--batch": {"metavar": "ID", "help": "train the runs of this job of the plan"},
     "--items": {**MANY, "metavar": "NAME", "help": "figures and tables that need these runs (default: as in the plan)"},
     "--json": {**FLAG, "help": "print JSON"},
     "--paper": {"metavar": "KEY", "help": "list only this paper's figures, tables and runs"},
-    "--stale": {
-        "nargs": "?",
-        "const": "HEAD",
-        "metavar": "COMMIT",
-        "help": "list the runs to train again because the code changed since this commit (default: the last commit)",
-    },
-    "--same-results": {
-        **FLAG,
-        "help": "after you checked that the changed code gives identical results: train nothing again",
-    },
-    "--runs": {**MANY, "metavar": "ID", "help": "ids of runs in the plan or in --list, instead of config files"},
-    "--list": {"type": Path, "metavar": "FILE", "help": "file with a list of runs, written by an earlier version"},
-    "--index": {"type": Path, "help": "write a list of the runs to this file when all are trained"},
+    "--runs": {**MANY, "metavar": "ID", "help": "ids of runs in the plan, instead of config files"},
     "--against": {"type": Path, "metavar": "FILE", "help": "compare the results with those in this table of runs"},
     "--restore": {**ZIP, "help": "create the records of the shipped runs, or the runs in a file of --out"},
     "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, from recorded or shipped runs"},
@@ -124,13 +111,10 @@ def write_output(path: Path | None, text: str) -> None:
 
 
 def plan(arguments: argparse.Namespace) -> None:
-    """List all figures, tables and runs with their expected costs, or the runs to train again after a code change."""
+    """List all figures, tables and runs with their expected costs."""
     from unlocked.papers import PAPERS
 
     plan = read_plan(arguments)
-    if arguments.stale or arguments.same_results:
-        tell_stale(plan, arguments.stale or "HEAD", arguments.same_results)
-        return
     described = plan.describe(arguments.paper and choose("--paper", arguments.paper, PAPERS))
     if arguments.json:
         print(json.dumps(described, indent=1))
@@ -150,17 +134,6 @@ def plan(arguments: argparse.Namespace) -> None:
     for paper, own in plan.scale.papers.items():
         if own.warning and arguments.paper in (None, paper):
             print(own.warning)
-
-
-def tell_stale(plan: Plan, commit: str, same_results: bool) -> None:
-    """Print the runs to train again after code changes since a commit, or record that their results are identical."""
-    from unlocked.fingerprint import diff
-
-    found = diff.find_stale(commit, plan.runs, plan.overrides)
-    print(*found.lines(plan.scale.name, len(plan.runs)), sep="\n")
-    if same_results and found.runs:
-        diff.declare_same(found)
-        print("noted in same_results.json: the changed code gives the same results, so no run is trained again")
 
 
 def data(arguments: argparse.Namespace) -> None:
@@ -183,22 +156,16 @@ def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
     """Return the runs that `train` has to train, and the items that need each run, keyed by run id."""
     if arguments.change and not arguments.configs:
         raise SettingError("--change", arguments.change[0], "is for config files: runs of the plan take --set")
-    if arguments.set and (arguments.configs or arguments.list):
+    if arguments.set and arguments.configs:
         raise SettingError("--set", arguments.set[0], "is for runs of the plan: config files take --change")
     if arguments.configs:
         from unlocked.planning.config import run_from_file
 
         return [run_from_file(path, arguments.change, arguments.runtime) for path in arguments.configs], {}
-    if arguments.list:
-        from unlocked._compat.run_lists import read_list
-
-        listed = [(run, items) for run, items in read_list(arguments.list) if run.id in (arguments.runs or [run.id])]
-        return [run for run, _ in listed], {run.id: items for run, items in listed}
-    if not (arguments.runs or arguments.batch):
-        raise SettingError("train", "", "needs config files, --runs, --batch or --list")
-    plan = read_plan(arguments).including(arguments.runs or ())
-    job = plan.batches[choose("batch", arguments.batch, plan.batches)].runs if arguments.batch else ()
-    names = [choose("run", name, plan.runs) for name in (*job, *(arguments.runs or ()))]
+    if not arguments.runs:
+        raise SettingError("train", "", "needs config files or --runs")
+    plan = read_plan(arguments).including(arguments.runs)
+    names = [choose("run", name, plan.runs) for name in arguments.runs]
     return [plan.runs[name] for name in names], {name: plan.items_of(name) for name in names}
 
 
@@ -224,10 +191,6 @@ def train(arguments: argparse.Namespace) -> None:
     left = {run.id for run in may_pause if not integrity.is_valid(integrity.folder_of(arguments.results, run), run)}
     paused = f", {len(left)} left for the next call" if left else ""
     print(f"{len({*done} - left)} of {len(runs)} runs trained, {len(runs) - len({*done} | left)} already there{paused}")
-    if arguments.index is not None and not left:
-        from unlocked._compat.run_lists import index_text
-
-        write_output(arguments.index, index_text(runs, arguments.results))
 
 
 def evaluate(arguments: argparse.Namespace) -> None:
@@ -442,7 +405,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
         claims: f"{RECORDED} --json --power",
     },
     "train and compare": {
-        train: f"configs {RECORDED} --change --runs --batch --items --list --index --again --alone --deadline",
+        train: f"configs {RECORDED} --change --runs --items --again --alone --deadline",
         runs: f"{RECORDED} --out --small --against --restore",
         curves: f"selection {RECORDED} --out",
         evaluate: "run --results --runtime --json",
@@ -450,7 +413,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
     },
     "plan": {
         doctor: "--results --figures --root --json",
-        plan: f"{PLANNED} --paper --json --stale --same-results",
+        plan: f"{PLANNED} --paper --json",
         settings: "--write",
         costs: f"{RECORDED} --json",
     },
@@ -465,8 +428,7 @@ COMMANDS: dict[Action, str] = {action: options for group in GROUPS.values() for 
 
 
 _EXCLUDED: dict[Action, dict[str, str]] = {  # by command and option: the options that have no effect beside it
-    plan: {"--stale": "--paper --json", "--same-results": "--paper --json"},
-    train: {"configs": "--runs --batch --list", "--list": "--batch --runtime"},
+    train: {"configs": "--runs"},
     runs: {"--restore": "--against --out --small", "--against": "--out --small"},
     report: {"--wandb": "--out"},
 }
@@ -533,7 +495,7 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
     """Return the exit code and the message for an error. The traceback of an unexpected error is printed first."""
     if isinstance(error, Interrupted):
         return 128 + error.number, f"{error}; a checkpoint is kept and the next call continues"
-    place = next(filter(None, (getattr(parsed, name, None) for name in ("index", "out", "figures"))), Path.cwd())
+    place = next(filter(None, (getattr(parsed, name, None) for name in ("out", "figures"))), Path.cwd())
     if line := paths.install_hint(error) or str(
         (error if isinstance(error, PLAIN) else storage_error(error, place)) or ""
     ):

@@ -1,7 +1,8 @@
 """What no change may alter unnoticed: the ids of runs, the shipped numbers, and a tiny training of each kind.
 
-The files beside this one hold their values. `python tests/pinned/pins.py runs` writes `runs.json` anew, and so do
-`numbers` and `trainings`.
+The files beside this one hold their values. `python tests/pinned/pins.py runs` writes `runs.json` anew, and `numbers`
+writes `numbers.json`. After an edit of a file that trains, `trainings` checks that the results are the same or have a
+new revision, and then renews their pins and the checksums of these files.
 """
 
 import hashlib
@@ -14,6 +15,7 @@ from pathlib import Path
 import numpy as np
 import pandas as pd
 
+from unlocked import revision
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
 from unlocked.settings import flatten
@@ -79,9 +81,13 @@ def find_changed_metrics(measured, pinned):
     return [metric for metric in pinned if not is_same(metric)]
 
 
+def build_run(name):
+    return config.run_from(list_trainings()[name] | {"runtime.wandb": "disabled"})
+
+
 def train_golden(name):
     """Train a golden training, and return its losses, distances and cosines."""
-    run = config.run_from(list_trainings()[name] | {"runtime.wandb": "disabled"})
+    run = build_run(name)
     with tempfile.TemporaryDirectory() as results:
         runner.train([run], Path(results))
         history = record.load(integrity.folder_of(Path(results), run)).history
@@ -95,11 +101,27 @@ def write_pins(name, values):
     (HERE / f"{name}.json").write_text(lines + "\n")
 
 
+def renew_trainings():
+    """Pin new trainings and new revisions, and accept the files that train as they are. Exits if results differ."""
+    trainings, revisions = read_pins("trainings"), read_pins("revisions")
+    for name in list_trainings():
+        run = build_run(name)
+        measured = train_golden(name)
+        if revisions.get(name) != (number := revision.count_changes(run.paper, run.get)):
+            trainings[name], revisions[name] = measured, number
+        elif changed := find_changed_metrics(measured, trainings[name]):
+            sys.exit(f"{name} has another {', '.join(changed)}: if that is intended, add to CHANGES in revision.py")
+    write_pins("trainings", trainings)
+    write_pins("revisions", revisions)
+    files = revision.select_training(revision.hash_sources())
+    revision.CHECKSUMS.write_text("".join(f"{checksum}  {path}\n" for path, checksum in files.items()))
+
+
 if __name__ == "__main__":
-    makers = {
-        "runs": lambda: {scale: describe_runs(Plan(scale)) for scale in config.SCALES},
-        "numbers": describe_numbers,
-        "trainings": lambda: {name: train_golden(name) for name in list_trainings()},
+    actions = {
+        "runs": lambda: write_pins("runs", {scale: describe_runs(Plan(scale)) for scale in config.SCALES}),
+        "numbers": lambda: write_pins("numbers", describe_numbers()),
+        "trainings": renew_trainings,
     }
     for wanted in sys.argv[1:]:
-        write_pins(wanted, makers[wanted]())
+        actions[wanted]()

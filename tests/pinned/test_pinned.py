@@ -4,6 +4,7 @@ import pins
 import pytest
 
 from scales import read_plan
+from unlocked import revision
 from unlocked.planning.config import SCALES
 
 
@@ -19,3 +20,7 @@ def test_shipped_numbers_are_unchanged():
 @pytest.mark.parametrize("name", pins.list_trainings())
 def test_trainings_keep_their_results(name):
     assert pins.find_changed_metrics(pins.train_golden(name), pins.read_pins("trainings")[name]) == []
+
+
+def test_the_checksums_are_those_of_the_files_that_train():
+    assert not revision.find_edits(), "after an edit of these files, run: python tests/pinned/pins.py trainings"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import pkgutil
 import subprocess
 import sys
 from itertools import product
@@ -11,7 +12,6 @@ from typing import Any
 import pytest
 
 from scales import read_plan
-from unlocked import fingerprint
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale
@@ -148,7 +148,7 @@ def test_items_are_named_once_and_can_be_built(quick: Plan) -> None:
         caption = quick.caption(item)
         assert len(caption) > 40
         assert "${" not in caption
-        assert fingerprint.exists(item.config.build)
+        assert callable(pkgutil.resolve_name(item.config.build))
         assert len(item.suffixes) == (5 if item.config.kind == "figure" else 4)
 
 

@@ -33,7 +33,6 @@ def test_records_open(folder: Path) -> None:
     assert {"train_loss", "consensus_distance_auxiliary", "parameters/blocks"} & {
         *one.history["metric"]
     } or one.diverged
-    assert one.config.paper == one.run.paper
     assert one.run_id == one.run.id
     home = integrity.folder_of(folder.parents[2], one.run)
     assert record.load(home).summary == one.summary
@@ -62,17 +61,14 @@ def test_a_run_with_any_value_that_0_1_0_accepted_opens(tmp_path: Path) -> None:
     assert (run.scale, run.clock.slow_factor, run.optim.milestones) == ("My-runs 2", 0.5, (0.5, 1.0))
 
 
-def test_results_have_their_former_names() -> None:
-    """Tables and metrics of records can be read by the names that they had in 0.1.0."""
+def test_metrics_have_todays_names() -> None:
     rows = public.load_all(STORED / "0.1.0" / "results").set_index("run_id")
     name = next(name for name in rows.index if name.startswith("acid-ring-n4"))
     one = record.load(rows["folder"][name])
     assert rows["metrics.test_accuracy"][name] == one.summary["metrics"]["test_accuracy"]
     assert rows["provenance.code"][name] == one.summary["provenance"]["code"]
-    twin = one.summary["metrics"]["consensus_distance_twin"]
-    assert (
-        twin == rows["metrics.consensus_distance_twin"][name] == one.series("consensus_distance_twin")["value"].iloc[-1]
-    )
+    metric = "consensus_distance_auxiliary"
+    assert one.summary["metrics"][metric] == rows[metric][name] == one.series(metric)["value"].iloc[-1]
 
 
 def test_a_run_that_is_gone_opens(tmp_path: Path) -> None:
@@ -81,7 +77,7 @@ def test_a_run_that_is_gone_opens(tmp_path: Path) -> None:
     folder = shutil.copytree(source.parent, tmp_path / source.parent.name)
     (folder / "config.yaml").write_text(source.read_text().replace("law: exponential", "law: trace"))
     one = record.load(folder)
-    assert (one.run_id, one.row()["clock.law"], one.config.clock.law) == (folder.name, "trace", "trace")
+    assert (one.run_id, one.row()["clock.law"]) == (folder.name, "trace")
 
 
 def test_a_checkpoint_goes_on(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
@@ -188,3 +184,24 @@ def test_a_small_pack_with_a_whole_checkpoint_goes_on(tmp_path):
     ended = public.load(begun.folder)
     assert [leg["from_small_state"] for leg in ended.summary["provenance"]["legs"]] == [False, True]
     assert ended.series("test_accuracy")["step"].tolist() == [0, 4, 8]
+
+
+@pytest.mark.parametrize("paper", ["acid", "forward_gradient"])
+def test_runs_with_fingerprints_count_and_go_on(paper, tmp_path):
+    results = shutil.copytree(STORED / "2627fdae" / "results", tmp_path / "results")
+    [settings] = (results / "quick" / paper).glob("*/config.yaml")
+    done, paused = (config.run_from_file(settings, [f"seed={seed}"]) for seed in (0, 1))
+    assert runner.train([done, paused], results) == [paused.id]
+    assert record.load(integrity.folder_of(results, paused)).summary["provenance"]["resumed"] == 1
+    assert runner.train([done, paused], results) == []
+
+
+def test_a_fingerprint_that_was_stale_stays_so():
+    [folder] = (STORED / "2627fdae" / "results" / "quick" / "acid").glob("*/config.yaml")
+    stored = record.load(folder.parent)
+    pieces = stored.summary["provenance"]["pieces"]
+    edited = {"code": "c2-0123456789abcdef", "pieces": pieces | {min(pieces): "0123456789abcdef"}}
+    assert not integrity.has_same_code(edited, stored.run)
+    assert not integrity.has_same_code({"code": "bb7f2fe990956056"}, stored.run)
+    assert integrity.has_same_code({"code": "833a729d0c4db39f"}, stored.run)
+    assert not integrity.has_same_code({"code": "833a729d0c4db39f"}, replace(stored.run, graph="path"))

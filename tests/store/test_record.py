@@ -310,7 +310,7 @@ def test_current(tiny_run: MakeRun, run: Run, results: Path, status: str, holds:
 def test_provenance(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Provenance has the commit of the code and whether files were changed since; the commit is None outside git."""
     git = ["git", "-c", "user.name=a", "-c", "user.email=a@b.c", "-C", str(tmp_path)]
-    monkeypatch.setattr(provenance.source_index, "__file__", str(tmp_path / "src/unlocked/fingerprint/source_index.py"))
+    monkeypatch.setattr(provenance.paths, "PACKAGE", tmp_path / "src" / "unlocked")
     made = provenance.describe_process.__wrapped__()
     assert (made["commit"], made["dirty"]) == (None, False)
     (tmp_path / "file").write_text("1")

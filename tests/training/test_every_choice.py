@@ -9,7 +9,6 @@ import pytest
 import yaml
 
 import flow
-from unlocked import fingerprint
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning import config
@@ -30,7 +29,7 @@ import os, sys
 import sympy  # torch imports it at the first gradient, which would take most of the time of each fork
 from unlocked import cli
 from unlocked.training import runner
-runner.vision_data.load("digits"), runner.provenance.describe_process(), runner.fingerprint.answers()
+runner.vision_data.load("digits"), runner.provenance.describe_process()
 for path in sys.stdin:
     if not os.fork():
         os.dup2(os.open(path.strip() + ".log", os.O_WRONLY | os.O_CREAT), 1), os.dup2(1, 2)
@@ -79,9 +78,6 @@ def train(tmp_path_factory):
             printed[run] = process.stdout.readline() + (folder / f"{len(printed)}.log").read_text()
         return printed[run]
 
-    runs = [build_run(*choice) for choice in CHOICES]
-    assert all(run.code for run in runs)
-    fingerprint.answers().keep()  # or every fork would read the whole source
     with subprocess.Popen([sys.executable, "-u", "-c", FORKS], **options) as process:
         yield call
 

@@ -11,7 +11,7 @@ import pytest
 import torch
 
 from comparison import assert_same_record
-from unlocked import cli, fingerprint
+from unlocked import cli, revision
 from unlocked.errors import DataError, MachineError
 from unlocked.papers.acid.training import GossipTraining
 from unlocked.planning import _shipped, config
@@ -229,7 +229,7 @@ def test_an_evaluation_that_the_deadline_cuts_short_is_repeated(cut, results, wh
 
 def test_a_checkpoint_of_other_code_is_kept_and_continued_on_request(results, tmp_path, whole, monkeypatch, capsys):
     with monkeypatch.context() as patch:
-        patch.setattr(fingerprint, "parts", lambda *_, **__: {"trainer": "older"})
+        patch.setattr(revision, "CHANGES", [{}])
         (old,) = _unfinished.list_checkpoints(train(results, until=2))
     train(results, until=1)
     assert "To go on with it, add reuse=same_config" in capsys.readouterr().err

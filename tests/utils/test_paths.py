@@ -10,7 +10,7 @@ import pytest
 
 import flow
 from unlocked._utils import paths
-from unlocked.fingerprint import source_index
+from unlocked.store.provenance import run_git
 
 
 def test_an_installed_package_is_not_written_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,14 +65,14 @@ def test_the_commit_is_that_of_the_code(tmp_path: Path, monkeypatch: pytest.Monk
         subprocess.run(line, cwd=folder, check=True)
         return subprocess.run(["git", "rev-parse", "HEAD"], cwd=folder, capture_output=True, text=True).stdout
 
-    code = tmp_path / "archive" / "src" / "unlocked" / "fingerprint" / "source_index.py"
-    code.parent.mkdir(parents=True)
-    monkeypatch.setattr(source_index, "__file__", str(code))
+    code = tmp_path / "archive" / "src" / "unlocked"
+    code.mkdir(parents=True)
+    monkeypatch.setattr(paths, "PACKAGE", code)
     commit(tmp_path)
-    assert source_index.git("rev-parse", "HEAD") is None
+    assert run_git("rev-parse", "HEAD") is None
     own = commit(tmp_path / "archive")
     monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
-    assert source_index.git("rev-parse", "HEAD") == own.encode()
+    assert run_git("rev-parse", "HEAD") == own.encode()
 
 
 @pytest.mark.parametrize(

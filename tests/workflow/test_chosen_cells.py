@@ -44,7 +44,7 @@ def pretend(plan, results):
     ((line, history),) = archive.read(FIGURES / "photographs" / "runs.zip", runs_of(plan, SHIPPED))
 
     def write(run, seconds=None, **data):
-        made = line["summary"]["provenance"] | provenance.describe_process() | {"code": run.code, "pieces": run.pieces}
+        made = line["summary"]["provenance"] | provenance.describe_process() | {"code": run.code, "pieces": {}}
         summary = line["summary"] | {"run_id": run.id, "config_hash": run.hash, "metrics": {"test_accuracy": 0.123}}
         summary |= {"provenance": made | {"data": made["data"] | data}}
         summary |= {"durations": {"wall_seconds": seconds or run.estimate().seconds}}

@@ -14,7 +14,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from unlocked import fingerprint
 from unlocked.planning.plan import Plan
 from unlocked.store import record
 from unlocked.workflow import fork_server
@@ -69,15 +68,6 @@ class Growing(dict):
                 self[len(self)] = 0
                 raise RuntimeError("dictionary changed size during iteration")
             yield key, self[key]
-
-
-def test_edited_code_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A process notices that the code on disk is no longer the code that it has imported."""
-    assert not fingerprint.is_edited()
-    other = fingerprint.Answers(tmp_path)
-    monkeypatch.setattr(fingerprint, "answers", lambda: other)
-    (tmp_path / "edited.py").touch()
-    assert fingerprint.is_edited()
 
 
 def test_a_plan_that_is_read_meanwhile_reaches_the_process() -> None:

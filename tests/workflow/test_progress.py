@@ -141,7 +141,6 @@ def test_a_log_of_a_week_has_few_and_short_lines(shown, clock, capsys, monkeypat
 
 def test_a_terminal_has_one_line_that_messages_replace(shown, clock, capsys):
     watch(shown, clock, 100, tick=1, is_live=True)
-    assert Brief().filter(logging.makeLogRecord({"msg": "a warning"}))
     printed = capsys.readouterr().err
     assert "\n" not in printed
     assert printed.count("runs 0/3") == 100

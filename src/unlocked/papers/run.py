@@ -15,13 +15,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, replace
 from typing import Any, ClassVar, TypeVar
 
-from unlocked import fingerprint, registry
+from unlocked import registry, revision
 from unlocked.errors import SettingError
-from unlocked.fingerprint._objects import digest_entry
-from unlocked.fingerprint.source_index import Definition
 from unlocked.forward_gradient.method import PRECISIONS
 from unlocked.papers.base import total_gradients
-from unlocked.settings import Settings, flatten, plain, setting, specs
+from unlocked.plugin_code import digest_entry
+from unlocked.settings import Settings, plain, setting
 from unlocked.vision.data import AUGMENTATIONS, DATASETS, Description, there
 from unlocked.vision.data.registry import choose_data_set
 from unlocked.vision.networks import check_width
@@ -222,12 +221,8 @@ class Run(Settings):
     """The settings of one run, which trains a network with one seed or carries out a study."""
 
     paper: ClassVar[str]
-    trainer: ClassVar[str]  # dotted path of the class that trains it; checked when a subclass is defined
+    trainer: ClassVar[str]  # dotted path of the class that trains it
     launcher: ClassVar[str | None] = None  # module that runs it on processes of torchrun or srun, if supported
-    answers: ClassVar[tuple[str, ...]] = (
-        "unlocked.papers.base.total_gradients",
-    )  # functions that trainers call through the settings: part of the run's code fingerprint
-    idle: ClassVar[tuple[str, ...]] = ()  # functions without effect on this kind of run: not in its fingerprint
 
     scale: str = setting(
         "quick", "the scale that the run belongs to, and the folder of its record", pattern=r"\w[\w .+-]{0,59}"
@@ -235,11 +230,6 @@ class Run(Settings):
     seed: int = setting(0, "seed of all random generators", least=0, most=2**63 - 1)
     study: str = setting("training", "training, or the name of a study", names=("training",))
     runtime: Runtime = setting(Runtime(), "where and how it is executed")
-
-    def __init_subclass__(cls) -> None:
-        super().__init_subclass__()
-        if (trainer := cls.__dict__.get("trainer")) is not None and not fingerprint.exists(trainer):
-            raise SettingError(f"{cls.__name__}.trainer", trainer, "must be the dotted path of a class")
 
     def slug(self) -> str:
         """Return the readable part of the run's id, without the seed, e.g. `acid-ring-n64-r1`."""
@@ -313,34 +303,14 @@ class Run(Settings):
         identity |= self._precision()
         return hashlib.sha256(json.dumps({"paper": self.paper, **identity}, sort_keys=True).encode()).hexdigest()
 
-    @property
-    def code_behind(self) -> dict[str, Any]:
-        """Keyword arguments with which `fingerprint` finds the code that this run depends on."""
-        values = flatten({key: value for key, value in plain(self).items() if key != "runtime"})
-        words = ((word, value) for name, value in values.items() if isinstance(value, str) for word in name.split("."))
-        return {"named": frozenset(words), "without": frozenset(self.idle)}
-
-    @functools.cached_property
-    def entries(self) -> tuple[str, ...]:
-        """Dotted paths of the code that the run uses directly; `fingerprint` also follows what this code calls."""
-        loading = fingerprint.LOADING if self.data_set is not None else ()
-        return (self.trainer, *self.answers, *fingerprint.ENGINE, *loading)
-
-    @functools.cached_property
-    def pieces(self) -> dict[str, str]:
-        """Digests of the pieces of code that decide the run's results, by name."""
-        kind: type = type(self)
-        of_user = {f"{entry.kind} {entry.name}": digest_entry(entry) for entry in self.list_plugins()}
-        return fingerprint.parts(*self.entries, **self.code_behind, classes=_list_classes(kind)) | of_user
-
     def list_plugins(self) -> list[registry.Entry]:
         """Return what the run uses of all that users have registered."""
         return [*registry.list_entries(self.get)]
 
     @functools.cached_property
     def code(self) -> str:
-        """Fingerprint of the code that decides the run's results."""
-        return fingerprint.combined(self.pieces)
+        """The name of the code that decides the run's results, see `revision`."""
+        return revision.name_code(self.paper, self.get, [*map(digest_entry, self.list_plugins())])
 
     @functools.cached_property
     def id(self) -> str:
@@ -351,13 +321,6 @@ class Run(Settings):
     def group(self) -> str:
         """The name of all runs that differ only in the seed, e.g. `acid-ring-n64-r1-1a2b`."""
         return f"{self.slug()}-{replace(self, seed=0).hash[:4]}"
-
-
-@functools.cache
-def _list_classes(kind: type[Settings]) -> fingerprint.Classes:
-    """Return a class of settings and those nested in it, each followed by its bases."""
-    own = tuple(Definition(base.__module__, base.__name__) for base in kind.__mro__ if base not in Settings.__mro__)
-    return (own, *(bases for spec in specs(kind) if spec.nested for bases in _list_classes(spec.kind)))
 
 
 @dataclass(frozen=True)

@@ -50,15 +50,6 @@ class Claim:
     scale_seeds: Sequence[int] = ()  # the claim's own runs can have more or fewer
 
 
-@dataclass(frozen=True)
-class Job:
-    """The job that trains a run. In earlier versions, a job could train several runs."""
-
-    paper: str
-    id: str
-    runs: tuple[str, ...]
-
-
 def _insert_values(entry: Any, values: Mapping[str, Any]) -> Any:
     """Return a claim's entry, or a piece of it, with each `${claim.<name>}` replaced by that value."""
     if isinstance(entry, Mapping):
@@ -133,7 +124,7 @@ class Plan:
         if not wider:
             return self
         plan = copy.copy(self)
-        for cached in ("wanted_by", "default_runs", "batches"):
+        for cached in ("wanted_by", "default_runs"):
             vars(plan).pop(cached, None)
         plan.items = self.items | wider
         plan.runs = plan._collect_runs()
@@ -396,15 +387,6 @@ class Plan:
     def items_of(self, run: str) -> list[str]:
         """Return the names of the items that read a run."""
         return [item.name for item in self.wanted_by.get(run, ())]
-
-    @functools.cached_property
-    def batches(self) -> dict[str, Job]:
-        """The jobs by id, for programs written for earlier versions."""
-        return {run.hash[:8]: Job(run.paper, run.hash[:8], (name,)) for name, run in self.runs.items()}
-
-    def batches_of(self, runs: Iterable[str]) -> list[Job]:
-        """Return the jobs that train these runs."""
-        return [batch for batch in self.batches.values() if not {*runs}.isdisjoint(batch.runs)]
 
     @property
     def only_shipped(self) -> bool:

@@ -19,7 +19,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from unlocked import fingerprint
+from unlocked import revision
 from unlocked._utils import csv_reader
 from unlocked._utils.console import say
 from unlocked.errors import DataError, choose
@@ -124,8 +124,8 @@ def select_user_values(paper: str, item: str) -> list[Value]:
 
 
 def digest(paper: str, item: str) -> str:
-    """Return a fingerprint of an item's published values."""
-    return fingerprint.digest(*map(repr, select_user_values(paper, item)))
+    """Return a digest of an item's published values."""
+    return revision.digest(*map(repr, select_user_values(paper, item)))
 
 
 def add_published(table: Table, values: Sequence[Value]) -> Table:

@@ -7,8 +7,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from unlocked import fingerprint
-from unlocked._compat import resolve_path
 from unlocked.errors import SettingError, choose
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale
@@ -79,13 +77,7 @@ class ItemConfig(Settings):
     headline: tuple[dict[str, Any], ...] = setting((), "settings of the cells that `hours` trains first")
     over_time: bool = setting(False, "whether it is a figure of curves over the training, which draws unfinished runs")
 
-    def __post_init__(self) -> None:
-        if isinstance(self.build, str):
-            object.__setattr__(self, "build", resolve_path(self.build))
-        super().__post_init__()
-
     def check(self) -> None:
-        self.refuse_unless(fingerprint.exists(self.build), "build", "must be the dotted path of a function")
         for kind in self.panels:
             choose("panels", kind, PANELS)
 

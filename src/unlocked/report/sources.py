@@ -20,7 +20,6 @@ import pandas as pd
 
 from unlocked._utils import csv_reader, paths
 from unlocked.errors import DataError, named
-from unlocked.fingerprint.history import gives_same_results
 from unlocked.items._copies import find_other_copies, name_copies
 from unlocked.items.context import facts
 from unlocked.items.frames import Frames
@@ -147,7 +146,7 @@ def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> li
 def _is_edited(one: record.Record) -> bool:
     """Return whether a record is from another version of a user's method."""
     is_checked = bool(one.run.list_plugins()) and one.run.runtime.reuse == "same_code"
-    return is_checked and not gives_same_results(one.summary["provenance"], one.run)
+    return is_checked and not integrity.has_same_code(one.summary["provenance"], one.run)
 
 
 @dataclass(frozen=True)

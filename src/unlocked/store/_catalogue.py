@@ -12,11 +12,11 @@ from typing import Literal
 
 from unlocked._utils import paths
 from unlocked.errors import SettingError
-from unlocked.fingerprint._objects import UNREADABLE
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
 from unlocked.planning.config import read_yaml
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.plugin_code import UNREADABLE
 from unlocked.store import _unfinished, integrity, migrations, provenance
 
 STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
@@ -92,7 +92,7 @@ class Catalogue:
         run = self.runs.get(name)
         if run is None or name not in self.recorded or not run.list_plugins():
             return False
-        if any(part.startswith(UNREADABLE) for part in run.pieces.values()):  # never valid, and trained at every call
+        if UNREADABLE in run.code:  # never valid, and trained at every call
             return Path(f"{self.folder(name)}{_unfinished.PARTIAL}").exists()
         return not self.is_valid(name)
 

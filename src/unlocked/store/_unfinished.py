@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 from unlocked._utils.atomic import atomically
-from unlocked.fingerprint import history
 from unlocked.papers.run import Run
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.store import integrity, migrations
@@ -47,7 +46,7 @@ class Saved:
 
     def fits(self, run: Run) -> bool:
         """Return whether today's code may continue it."""
-        return run.runtime.reuse != "same_code" or history.gives_same_results(self.summary["provenance"], run)
+        return run.runtime.reuse != "same_code" or integrity.has_same_code(self.summary["provenance"], run)
 
     def read_rows(self) -> list[dict[str, Any]]:
         """Return the history, which ends with the training loss since the last evaluation."""

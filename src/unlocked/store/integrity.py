@@ -13,12 +13,12 @@ import hashlib
 import itertools
 import json
 import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Any
 
 from unlocked._utils.console import say
 from unlocked.errors import StorageError, named
-from unlocked.fingerprint import history
 from unlocked.papers.run import Run
 from unlocked.planning.migrations import RECORD_FORMAT, NewerFormatError, check_format
 from unlocked.store import migrations
@@ -82,6 +82,11 @@ def find_damage(folder: Path) -> str | None:
     return f"its {' and '.join(altered)} was altered" if altered else None
 
 
+def has_same_code(provenance: Mapping[str, Any], run: Run) -> bool:
+    """Return whether the code that a record or checkpoint names gives the same results for `run` as today's."""
+    return migrations.upgrade_code(provenance, run) == run.code
+
+
 def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
     """Return whether a run has a complete, intact record that was made with the same settings and code.
 
@@ -92,7 +97,7 @@ def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
     try:
         summary = migrations.read_summary(folder)
         ignores_code = any_code or run.runtime.reuse != "same_code"
-        same_code = ignores_code or history.gives_same_results(summary["provenance"], run)
+        same_code = ignores_code or has_same_code(summary["provenance"], run)
         complete = summary["config_hash"] == run.hash and summary["status"] in ("completed", "diverged")
     except (OSError, ValueError, KeyError, TypeError):
         return False
@@ -106,7 +111,7 @@ def is_valid(folder: Path, run: Run) -> bool:
     """
     path = folder / COUNTS_FOR
     code = path.read_text() if path.is_file() else None
-    is_accepted = bool(code) and history.gives_same_results({"code": code}, run)
+    is_accepted = bool(code) and has_same_code({"code": code}, run)
     return code != "" and matches_run(folder, run, any_code=is_accepted)
 
 

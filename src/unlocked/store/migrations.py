@@ -25,15 +25,13 @@ if TYPE_CHECKING:
     import pandas as pd
 
 METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
-
-
-class Metrics(dict[str, Any]):
-    """Final metrics of a record, which also has them under the names of earlier releases."""
-
-    def __missing__(self, name: str) -> Any:
-        if name not in METRICS:
-            raise KeyError(name)
-        return self[METRICS[name]]
+# Settings whose results changed after the time when a fingerprint was made of whole files.
+_CHANGED_SINCE_FILE_FINGERPRINTS = {
+    "graph": "path",
+    "model.name": "resnet50",
+    "data.name": "imagenet32",
+    "study": "estimator_error",
+}
 
 
 @dataclass(frozen=True)
@@ -152,8 +150,30 @@ def read_record(folder: Path) -> tuple[Run, pd.DataFrame, dict[str, Any]]:
     run = read_run(folder)
     history = pd.read_parquet(folder / "history.parquet")
     history["metric"] = history["metric"].replace(METRICS)
-    summary = upgrade_summary(read_stored_summary(folder), run)
-    return run, history, summary | {"metrics": Metrics(summary["metrics"])}
+    return run, history, upgrade_summary(read_stored_summary(folder), run)
+
+
+def upgrade_code(provenance: Mapping[str, Any], run: Run) -> str:
+    """Return today's name of the code that made a record or checkpoint, see `revision`.
+
+    Before there were revisions, they held a fingerprint of their code, and since format 3 the digests of its pieces.
+    `accepted_fingerprints.json` has those that gave the results of revision 0. The others stay as they are, and so
+    never count again. Nor do those of runs with plugins.
+    """
+    code = str(provenance["code"])
+    accepted = _read_accepted_fingerprints()
+    if pieces := provenance.get("pieces"):
+        is_accepted = accepted["pieces"].issuperset(pieces.values())
+    else:
+        has_changed = any(run.get(name) == value for name, value in _CHANGED_SINCE_FILE_FINGERPRINTS.items())
+        is_accepted = code in accepted["codes"] and (code.startswith("c2-") or not has_changed)
+    return "r0" if is_accepted else code
+
+
+@functools.cache
+def _read_accepted_fingerprints() -> dict[str, set[str]]:
+    stored = json.loads(Path(__file__).with_name("accepted_fingerprints.json").read_bytes())
+    return {key: set(digests) for key, digests in stored.items()}
 
 
 def upgrade_checkpoint(stored: Mapping[str, Any], where: Path, images: str) -> dict[str, Any]:

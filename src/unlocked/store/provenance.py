@@ -5,13 +5,13 @@ from __future__ import annotations
 import functools
 import os
 import platform
+import subprocess
 from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
 from typing import Any
 
 from unlocked._utils import paths
-from unlocked.fingerprint import source_index
 
 
 @functools.cache
@@ -32,13 +32,28 @@ def describe_process() -> dict[str, Any]:
     }
 
 
+def run_git(*words: str) -> bytes | None:
+    """Run git in the checkout that contains this code and return its output, or None if that fails.
+
+    It works whoever owns the checkout. A repository in a folder above it belongs to another project (this code may be
+    an unpacked archive) and is ignored.
+    """
+    root = paths.PACKAGE.parents[1]
+    environment = os.environ | {"GIT_CEILING_DIRECTORIES": str(root.parent)}
+    line = ["git", "-c", f"safe.directory={root}", *words]
+    try:
+        return subprocess.run(line, cwd=root, env=environment, capture_output=True, timeout=60, check=True).stdout
+    except (OSError, subprocess.SubprocessError):
+        return None
+
+
 def git_describe() -> str:
     """Return the commit of the code, with `-dirty` if files were changed since; empty outside a repository."""
     if paths.SOURCE is None:
         return paths.installed_commit() or ""
-    commit = (source_index.git("rev-parse", "--verify", "HEAD") or b"").decode().strip()
+    commit = (run_git("rev-parse", "--verify", "HEAD") or b"").decode().strip()
     outputs = ":!paper_figures"  # the workflow itself changes the shipped files
-    changes = commit and source_index.git("--no-optional-locks", "status", "--porcelain", "-uno", "--", outputs)
+    changes = commit and run_git("--no-optional-locks", "status", "--porcelain", "-uno", "--", outputs)
     return f"{commit}-dirty" if changes else commit
 
 

@@ -21,7 +21,6 @@ import jsonschema
 import numpy as np
 import pandas as pd
 import yaml
-from omegaconf import DictConfig, OmegaConf
 
 from unlocked._utils.console import say
 from unlocked._utils.units import join_words
@@ -30,7 +29,7 @@ from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.planning._shipped import UNFINISHED
-from unlocked.planning.migrations import FORMAT, NewerFormatError, check_format
+from unlocked.planning.migrations import FORMAT, NewerFormatError
 from unlocked.settings import flatten
 from unlocked.store import _unfinished, integrity, migrations
 
@@ -59,11 +58,6 @@ class Record:
     def run_id(self) -> str:
         """The id of the run."""
         return str(self.summary["run_id"])
-
-    @property
-    def config(self) -> DictConfig:
-        """The settings in `config.yaml`, untyped as in version 0.1.0. `run` has the same settings with types."""
-        return OmegaConf.create(check_format(config.read_yaml(self.folder / "config.yaml"), self.folder))
 
     @property
     def diverged(self) -> bool:
@@ -102,12 +96,11 @@ class Record:
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""
         rows = self.history
-        metric = migrations.METRICS.get(metric, metric)
         return rows[(rows["metric"] == metric) & (rows["index"] == index)].reset_index(drop=True)
 
     def values(self, metric: str) -> pd.Series:
         """Return the last value of a metric for each index (worker or block)."""
-        rows = self.history[self.history["metric"] == migrations.METRICS.get(metric, metric)]
+        rows = self.history[self.history["metric"] == metric]
         return rows.sort_values("step", kind="stable").groupby("index").tail(1).set_index("index")["value"]
 
     def row(self) -> dict[str, Any]:
@@ -257,7 +250,7 @@ def load_all(folder: str | Path) -> pd.DataFrame:
     """Return a table of all finished records below `folder`.
 
     It has the columns of `Record.row`, and `run_id` and `folder`. What a summary contains also has a column with its
-    place there, such as `metrics.test_accuracy` and `provenance.commit`, as in version 0.1.0.
+    place there, such as `metrics.test_accuracy` and `provenance.commit`.
     """
     records = list(load_readable(sorted(path.parent for path in Path(folder).rglob("summary.json"))))
     runs = (
@@ -268,10 +261,8 @@ def load_all(folder: str | Path) -> pd.DataFrame:
 
 
 def summary_by_place(summary: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the single values in a summary by dotted name; metrics also by their names in version 0.1.0."""
-    flat = {name: value for name, value in flatten(summary).items() if not isinstance(value, list)}
-    former = {f"metrics.{old}": f"metrics.{new}" for old, new in migrations.METRICS.items()}
-    return flat | {old: flat[new] for old, new in former.items() if new in flat}
+    """Return the single values in a summary by dotted name."""
+    return {name: value for name, value in flatten(summary).items() if not isinstance(value, list)}
 
 
 def set_damaged_aside(folder: Path) -> None:

@@ -20,8 +20,8 @@ from torch import Tensor, nn
 from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import GlobalGenerators
-from unlocked.fingerprint._objects import is_library, list_instructions
 from unlocked.papers.run import Run
+from unlocked.plugin_code import is_library, list_instructions
 
 Saved = tuple[str, Any]  # the kind of a value, and its content as tensors and plain values
 _ATOMS = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype, torch.device)

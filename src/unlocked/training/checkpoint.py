@@ -16,12 +16,11 @@ import torch
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.errors import Interrupted, MachineError, named
-from unlocked.fingerprint import history
 from unlocked.papers.base import Training
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError
 from unlocked.store import _small, _unfinished, archive, integrity, migrations, provenance, record
-from unlocked.store._unfinished import checkpoint_name as checkpoint_name
+from unlocked.store._unfinished import checkpoint_name
 from unlocked.training._plugin_state import PluginState
 from unlocked.training.recorder import Recorder, to_rows
 
@@ -47,7 +46,6 @@ class Checkpoint:
         self.images = images
         self.plugins = PluginState(recorder.run)
         self.folder = record.partial_folder(recorder.folder)
-        self.identity = f"{recorder.run.hash} {recorder.code}"
         self.saved = time.monotonic()
 
     @property
@@ -104,8 +102,7 @@ class Checkpoint:
         return bool(state["summary"].get("small")) and state.get("unordered_images") == self._unordered_images
 
     def _has_same_code(self, state: dict[str, Any]) -> bool:
-        made = {"code": state["identity"].partition(" ")[2], "pieces": state["pieces"]}
-        return made["code"] == self.recorder.code or history.gives_same_results(made, self.recorder.run)
+        return migrations.upgrade_code(state["summary"]["provenance"], self.recorder.run) == self.recorder.code
 
     def tell_of_0_1_0(self) -> None:
         """Print a line for each checkpoint of 0.1.0 that may belong to this run. Only version 0.1.0 can continue it."""
@@ -128,9 +125,7 @@ class Checkpoint:
         self.training.restore(_small.widen_state(state["training"]) if is_small else state["training"])
         self.plugins.restore(state.get("plugins"))
         if not self._has_same_code(state):  # the record must not pass for one that today's code made alone
-            self.identity = state["identity"]
-            recorder.code = self.identity.partition(" ")[2]
-            recorder.pieces = state["pieces"] or {}
+            recorder.code = migrations.upgrade_code(state["summary"]["provenance"], recorder.run)
         recorder.saved = state["summary"]
         recorder.rows = state["rows"]
         recorder.resumed = state["resumed"] + 1
@@ -159,8 +154,7 @@ class Checkpoint:
         recorder.saved = archive.portable_summary(recorder.summarise(UNFINISHED, {"gradients": recorder.gradients}))
         state = {
             "format": FORMAT,
-            "identity": self.identity,
-            "pieces": recorder.pieces,
+            "identity": f"{recorder.run.hash} {recorder.code}",
             "commit": provenance.describe_process()["commit"],
             "images": self.images,
             "unordered_images": self._unordered_images,

@@ -95,7 +95,6 @@ class Recorder:
         self.run = run
         self.stop = stop
         self.code = run.code
-        self.pieces = run.pieces
         self.data: Dataset | None = None
         self.saved: dict[str, Any] | None = None  # the summary in the latest checkpoint
         self.begin_leg(0)
@@ -168,7 +167,6 @@ class Recorder:
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,
-                "pieces": self.pieces,
                 "data": {name: getattr(data, name) for name in NO_DATA} if data else NO_DATA,
                 "resumed": self.resumed,
                 "legs": [*self._legs, self._describe_leg()],

@@ -7,7 +7,6 @@ the lock file remains. One process can train several runs.
 
 from __future__ import annotations
 
-import copy
 import dataclasses
 import functools
 import os
@@ -20,7 +19,7 @@ from typing import Any
 
 import torch
 
-from unlocked import fingerprint, launcher
+from unlocked import launcher, revision
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.errors import Interrupted, SettingError, storage_error
@@ -61,8 +60,7 @@ def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset | None:
 
 def preload(run: Run) -> None:
     """Load what a run and similar ones need, so that forks of this process inherit it."""
-    run = copy.copy(run)  # plugins are not loaded here, so the plan's run must not keep this fingerprint
-    _ = pkgutil.resolve_name(run.trainer), run.code, provenance.describe_process()
+    _ = pkgutil.resolve_name(run.trainer), revision.find_edits(), provenance.describe_process()
     if mode_of(run.runtime) != "disabled":
         share_wandb()
     if (key := data_key(run)) not in SHARED:
@@ -195,8 +193,8 @@ def train(
     runs = [run.with_local_data() for run in runs]
     for run in filter(Run.list_plugins, runs):  # as the user's code is now, and before a training changes its state
         rewind()
-        vars(run).pop("pieces", None)
-        vars(run)["code"] = fingerprint.combined(run.pieces)
+        vars(run).pop("code", None)
+        _ = run.code
     where = launcher.set_rank_variables()
     for run in runs if again and not (where and where.rank) else ():
         integrity.override_validity(folder_of(results, run), "")

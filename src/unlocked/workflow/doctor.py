@@ -28,12 +28,12 @@ from unlocked import launcher
 from unlocked._utils import paths
 from unlocked._utils.units import human_bytes, human_time
 from unlocked.errors import DataError, one_line
-from unlocked.fingerprint import source_index
 from unlocked.papers import PAPERS
 from unlocked.papers.run import OVERHEAD
 from unlocked.planning import gpus
 from unlocked.planning.config import ROOT, SCALES
 from unlocked.planning.plan import Plan
+from unlocked.store import provenance
 from unlocked.store.integrity import closest_existing
 from unlocked.vision import data, models
 
@@ -123,7 +123,7 @@ def check_surroundings() -> Iterator[Finding]:
     if paths.SOURCE is not None and paths.SOURCE.stat().st_uid != os.getuid():
         advice = f"git asks you for `git config --global --add safe.directory {paths.SOURCE}`"
         yield Finding("owner", "the checkout belongs to another user", advice)
-    if paths.SOURCE is not None and source_index.git("rev-parse", "HEAD") is None:
+    if paths.SOURCE is not None and provenance.run_git("rev-parse", "HEAD") is None:
         yield Finding("commit", "the code is in no repository of its own", "records name no commit: git clone it")
     if (here := launcher.set_rank_variables()) is not None:
         advice = "trainings wait for the others: to train alone, unset RANK, or start it without srun"

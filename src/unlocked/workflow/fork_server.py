@@ -25,7 +25,7 @@ import warnings
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from unlocked import fingerprint
+from unlocked import revision
 from unlocked.planning.plan import PRELOADED, Plan
 from unlocked.training import allocator
 from unlocked.workflow.fork_client import ADDRESS, RUN_ALONE
@@ -100,6 +100,7 @@ def serve(number: int, act: Command) -> int:
     except (EOFError, pickle.UnpicklingError):  # the workflow has ended
         return 0
     allocator.keep_freed_memory()  # for the forks, which inherit it
+    revision.loaded_sources()
     importlib.import_module("unlocked.training.runner")  # imports torch while Snakemake is still planning
     (learned, teach) = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     forks = set[int]()
@@ -127,7 +128,7 @@ def fork(listener: socket.socket, act: Command, teach: socket.socket) -> set[int
     text, outputs, *_ = socket.recv_fds(line, MESSAGE, 2)
     words = text.decode().split("\0")
     forks = set[int]()
-    if text and fingerprint.is_edited():  # the job works alone, with the new code
+    if text and revision.hash_sources() != revision.loaded_sources():  # the job works alone, with the new code
         line.sendall(RUN_ALONE)
     elif text:
         with suppress(Exception, SystemExit):  # the fork will fail the same way and report it

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from unlocked import fingerprint
+from unlocked import revision
 from unlocked._utils.console import say
 from unlocked._utils.paths import PROGRAM
 from unlocked.errors import DataError, SettingError, StorageError, choose, storage_error
@@ -435,27 +435,24 @@ def runs_of_one_process(setup: Setup) -> str:
 
 
 def item_code(item: Item) -> str:
-    """Return a fingerprint of everything that affects how an item is drawn, except runs and scale.
+    """Return a digest of everything that affects how an item is drawn, except runs and scale.
 
-    This is the code that draws it and writes its files, its title and caption, its published values, and
+    This is the code, its title and caption, its published values, and
     `claims.yaml` for items about claims.
     """
     own = item.config
-    parts = [*map(fingerprint.function, (own.build, "unlocked.items.output.save")), own.title, own.caption]
+    parts = [*revision.select_paper(revision.loaded_sources(), item.paper).values(), own.title, own.caption]
     parts += map(repr, (*item.cells, *item.additions))
     if own.kind == "table":
-        parts += [
-            fingerprint.function("unlocked.planning.published.add_published"),
-            published.digest(item.paper, item.id),
-        ]
+        parts.append(published.digest(item.paper, item.id))
     if item.paper == CLAIMS:
         parts.append((config.CONFIGS / "claims.yaml").read_text(encoding="utf-8"))
         parts += [repr(published.read_cells(paper)) for paper in PAPERS]
-    return fingerprint.digest(*parts)
+    return revision.digest(*parts)
 
 
 def settings_digest(setup: Setup, item: Item) -> str:
-    """Return a fingerprint of the scale's settings for an item's paper, or for the claims.
+    """Return a digest of the scale's settings for an item's paper, or for the claims.
 
     Settings of trainings are left out, because the records contain them.
     """
@@ -464,7 +461,7 @@ def settings_digest(setup: Setup, item: Item) -> str:
         known = {key: own.claims for key, own in papers.items() if own.claims}
     else:
         known = {key: value for key, value in vars(papers[item.paper]).items() if key not in OF_TRAININGS}
-    return fingerprint.digest(repr(known), repr(setup.plan.scale.seeds))
+    return revision.digest(repr(known), repr(setup.plan.scale.seeds))
 
 
 def code_parameter(item: Item) -> Callable[[Any], str]:

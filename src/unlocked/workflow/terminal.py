@@ -67,12 +67,8 @@ STATUS = StatusLine()
 class Brief(logging.Filter):
     """Hides Snakemake's messages about single jobs while `workflow` executes. Dry runs and reports keep theirs."""
 
-    told = True  # for subclasses of earlier releases; it has no effect here
-
-    def __init__(self, workflow: Any = None, name: str = "") -> None:
-        if isinstance(workflow, str):  # earlier releases took only the name, as `logging.Filter` does
-            workflow, name = None, workflow
-        super().__init__(name)
+    def __init__(self, workflow: Any) -> None:
+        super().__init__()
         self.workflow = workflow
 
     def filter(self, record: logging.LogRecord) -> bool:
@@ -85,10 +81,8 @@ class Brief(logging.Filter):
         return True
 
     def _executes(self) -> bool:
-        own = self.workflow
-        return own is None or (
-            own.executor_plugin is not None and not own.dryrun and not own.execution_settings.no_hooks
-        )
+        workflow = self.workflow
+        return workflow.executor_plugin is not None and not workflow.dryrun and not workflow.execution_settings.no_hooks
 
 
 def shorten_log(workflow: Any) -> None:

@@ -171,7 +171,6 @@ class Gossip(Settings):
         False, "whether each gradient makes exactly `rate` averagings due, instead of a Poisson number", later=True
     )
     in_turn: bool = setting(False, "whether a worker takes its neighbours in turn, instead of at random", later=True)
-    idle: ClassVar[tuple[str, ...]] = ("unlocked.gossip.momentum.mix_",)  # mixing only has an effect with momentum
 
 
 @dataclass(frozen=True)
@@ -285,7 +284,6 @@ class NetworkRun(AcidRun):
 class Momentum(Settings):
     """The settings that A²CiD² adds to gossip."""
 
-    idle: ClassVar[tuple[str, ...]] = ()
     method: str = setting("acid", "gossip with momentum", names=("acid",))
     dynamics: str = setting("exact", "A²CiD² update: as in the paper (exact) or in the released code", names=DYNAMICS)
     strength: float = setting(

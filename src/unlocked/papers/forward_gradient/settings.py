@@ -135,7 +135,6 @@ class ForwardRun(Run):
     """Settings that all runs of this paper share."""
 
     paper: ClassVar[str] = "forward_gradient"
-    answers: ClassVar[tuple[str, ...]] = (*Run.answers, "unlocked.forward_gradient.method.Method")
     data: Data = setting(Data(), "the data set")
     model: BlockNet = setting(BlockNet(), "the network")
     optim: Batch = setting(Batch(), "the batch size")
