@@ -180,7 +180,7 @@ def train(arguments: argparse.Namespace) -> None:
     items |= {run.id: arguments.items for run in runs if arguments.items}
     from unlocked import launcher
     from unlocked.store import integrity
-    from unlocked.training._cards import claim_card
+    from unlocked.training.cards import claim_card
     from unlocked.training.runner import train
 
     with claim_card(runs) as placed:

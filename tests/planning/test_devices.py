@@ -9,7 +9,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
 from unlocked.report.sources import Sources, read_runs
 from unlocked.training import runner
-from unlocked.training._cards import SLOTS, claim_card
+from unlocked.training.cards import SLOTS, claim_card
 
 ON_GPU = {"runtime.device": "cuda"}
 

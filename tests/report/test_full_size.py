@@ -10,7 +10,7 @@ from unlocked.planning.config import ROOT
 from unlocked.record import load_model
 from unlocked.report import _full_size
 from unlocked.report.runs_table import digest
-from unlocked.store import _travel, _weights, archive
+from unlocked.store import _weights, archive, travel
 
 
 @pytest.fixture(scope="module")
@@ -27,7 +27,7 @@ def test_it_is_the_published_cell_with_nothing_changed(full):
 def test_the_shipped_weights_are_those_of_the_shown_run_in_half_precision(full, tmp_path):
     pack = _shipped.WEIGHTS / "paper.zip"
     assert pack.stat().st_size < 6e6
-    assert _travel.restore_runs(pack, tmp_path) == {full.record.run_id: _travel.RESTORED}
+    assert travel.restore_runs(pack, tmp_path) == {full.record.run_id: travel.RESTORED}
     (one,) = archive.read_as_trained(pack, tmp_path)
     assert digest(one.history) == digest(full.record.history)
     assert len(one.series("test_accuracy")) == one.run["optim.epochs"] == 100

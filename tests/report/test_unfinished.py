@@ -16,7 +16,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import _cells, build, gallery, html, runs_table
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.store import archive
-from unlocked.store._catalogue import Catalogue
+from unlocked.store.catalogue import Catalogue
 from unlocked.tracking import reports
 from unlocked.training import runner
 from unlocked.workflow._choice import Request, choose_runs, share_cores

@@ -20,8 +20,8 @@ from unlocked.record import load_model
 from unlocked.report import runs_table
 from unlocked.report._pending import note_restarts
 from unlocked.report.sources import Sources, read_runs
-from unlocked.store import _unfinished, integrity, record
-from unlocked.training import _pause, runner
+from unlocked.store import checkpoints, integrity, record
+from unlocked.training import pause, runner
 
 SHARED = {
     "data": {"name": "digits", "train_limit": 64, "test_limit": 50},
@@ -72,7 +72,7 @@ def whole(tmp_path_factory):
 def test_paused_twice_packed_and_finished_elsewhere_has_the_same_bits(kind, tmp_path, at, whole):
     for until in (0.5, 2, 2, 1):  # between evaluations, at one, and twice with nothing to do
         folder = train(tmp_path / "here", kind, until=until)
-    (saved,) = _unfinished.list_saved(folder)
+    (saved,) = checkpoints.list_saved(folder)
     so_far = record.load_unfinished(saved)
     assert (so_far.unfinished, so_far.summary["metrics"]) == ("epoch 2 of 4", {})
     assert so_far.series("test_accuracy")["step"].tolist() == [0, 8]
@@ -93,7 +93,7 @@ def test_paused_twice_packed_and_finished_elsewhere_has_the_same_bits(kind, tmp_
 def test_a_small_state_is_small_and_named_in_the_record(kind, share, tmp_path, at):
     folder = train(tmp_path / "here", kind, until=2)
     runs_table.write(at(tmp_path / "here"), tmp_path / "small.zip", small=True)
-    (exact,) = _unfinished.list_checkpoints(folder)
+    (exact,) = checkpoints.list_checkpoints(folder)
     with zipfile.ZipFile(tmp_path / "small.zip") as packed:
         assert packed.infolist()[-1].compress_size < share * exact.stat().st_size
     assert "as far or further here" in runs_table.restore(at(tmp_path / "here"), tmp_path / "small.zip")
@@ -115,15 +115,15 @@ def test_a_small_state_is_small_and_named_in_the_record(kind, share, tmp_path, a
 @pytest.mark.parametrize("until", [2, 2.5], ids=["at an evaluation", "between two"])
 @pytest.mark.parametrize("kind", ["gossip", "forward"])
 def test_a_small_pack_holds_the_history_once_and_gives_it_back(kind, until, tmp_path, at):
-    (exact,) = _unfinished.list_saved(train(tmp_path / "here", kind, until=until))
+    (exact,) = checkpoints.list_saved(train(tmp_path / "here", kind, until=until))
     runs_table.write(at(tmp_path / "here"), tmp_path / "small.zip", small=True)
     with zipfile.ZipFile(tmp_path / "small.zip") as packed:
         assert b"test_accuracy" not in packed.read(packed.namelist()[-1])
     runs_table.restore(at(tmp_path / "there"), tmp_path / "small.zip")
-    (small,) = _unfinished.list_saved(integrity.folder_of(tmp_path / "there", make_run(kind)))
-    assert {*small.path.parent.iterdir()} == {small.path, _unfinished.locate_progress(small.path)}
+    (small,) = checkpoints.list_saved(integrity.folder_of(tmp_path / "there", make_run(kind)))
+    assert {*small.path.parent.iterdir()} == {small.path, checkpoints.locate_progress(small.path)}
     for key in ("rows", "latest"):  # as text, in which NaN equals NaN
-        before, after = (json.dumps(_unfinished.load_state(one.path)[key], sort_keys=True) for one in (exact, small))
+        before, after = (json.dumps(checkpoints.load_state(one.path)[key], sort_keys=True) for one in (exact, small))
         assert json.loads(before, parse_constant=str) == json.loads(after, parse_constant=str)
 
 
@@ -200,11 +200,11 @@ def test_a_bad_pack_gets_one_line_and_replaces_nothing(harm, tmp_path, results, 
 
 def test_a_deadline_pauses_after_any_step(results, whole, monkeypatch):
     ticks = iter(range(1000))
-    monkeypatch.setattr(_pause, "time", SimpleNamespace(time=lambda: next(ticks)))
-    (saved,) = _unfinished.list_saved(train(results, "allreduce", deadline=4))
+    monkeypatch.setattr(pause, "time", SimpleNamespace(time=lambda: next(ticks)))
+    (saved,) = checkpoints.list_saved(train(results, "allreduce", deadline=4))
     assert saved.gradients == 6
     assert record.load_unfinished(saved).series("train_loss")["step"].tolist() == [6]
-    assert _unfinished.list_saved(train(results, "allreduce", deadline=4)) == [saved]
+    assert checkpoints.list_saved(train(results, "allreduce", deadline=4)) == [saved]
     assert_same_record(record.load(train(results, "allreduce", deadline=1000)), whole("allreduce"))
 
 
@@ -221,7 +221,7 @@ def test_an_evaluation_that_the_deadline_cuts_short_is_repeated(cut, results, wh
     with monkeypatch.context() as patch:
         patch.setattr(GossipTraining, "measure", overrun)
         patch.setattr(runner.loop, "GRACE", -1)
-        (saved,) = _unfinished.list_saved(train(results, deadline=1e12))
+        (saved,) = checkpoints.list_saved(train(results, deadline=1e12))
     assert record.load_unfinished(saved).unfinished == f"epoch {[0, 2, 3.99][cut]} of 4"
     assert "in an evaluation" in capsys.readouterr().err
     assert_same_record(record.load(train(results)), whole())
@@ -230,11 +230,11 @@ def test_an_evaluation_that_the_deadline_cuts_short_is_repeated(cut, results, wh
 def test_a_checkpoint_of_other_code_is_kept_and_continued_on_request(results, tmp_path, whole, monkeypatch, capsys):
     with monkeypatch.context() as patch:
         patch.setattr(revision, "CHANGES", [{}])
-        (old,) = _unfinished.list_checkpoints(train(results, until=2))
+        (old,) = checkpoints.list_checkpoints(train(results, until=2))
     train(results, until=1)
     assert "To go on with it, add reuse=same_config" in capsys.readouterr().err
     ended = train(shutil.copytree(results, tmp_path / "copy"))
-    assert [path.name for path in _unfinished.list_checkpoints(ended)] == [old.name]
+    assert [path.name for path in checkpoints.list_checkpoints(ended)] == [old.name]
     continued = record.load(train(results, reuse="same_config"))
     assert [leg["steps"] for leg in continued.summary["provenance"]["legs"]] == [[0, 8], [8, 16]]
     assert_same_record(continued, whole())
@@ -242,18 +242,18 @@ def test_a_checkpoint_of_other_code_is_kept_and_continued_on_request(results, tm
 
 
 def test_a_lack_of_memory_leaves_the_checkpoint(results, monkeypatch):
-    before = _unfinished.list_saved(folder := train(results, until=1))
+    before = checkpoints.list_saved(folder := train(results, until=1))
     monkeypatch.setattr(GossipTraining, "restore", lambda *_: torch.empty(2**60, dtype=torch.uint8))
     with pytest.raises(MachineError, match="more free memory"):
         train(results)
-    assert _unfinished.list_saved(folder) == before
+    assert checkpoints.list_saved(folder) == before
 
 
 def test_progress_is_read_from_the_checkpoint_if_its_file_is_lost(results):
-    (saved,) = _unfinished.list_saved(folder := train(results, until=1))
+    (saved,) = checkpoints.list_saved(folder := train(results, until=1))
     rows = saved.read_rows()
-    _unfinished.locate_progress(saved.path).write_text('{"sett')
-    assert _unfinished.list_saved(folder) == [saved]
+    checkpoints.locate_progress(saved.path).write_text('{"sett')
+    assert checkpoints.list_saved(folder) == [saved]
     assert saved.read_rows() == rows
 
 

@@ -22,7 +22,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import build, redraw, runs_table
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive, integrity, provenance, record
-from unlocked.store._catalogue import Catalogue
+from unlocked.store.catalogue import Catalogue
 from unlocked.tracking import reports
 from unlocked.workflow._choice import TURNS, Request, choose_runs
 from unlocked.workflow.rules import Setup, _parse_targets

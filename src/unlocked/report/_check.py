@@ -17,7 +17,7 @@ from unlocked.planning import _shipped
 from unlocked.report.sources import read_runs
 from unlocked.settings import flatten
 from unlocked.store import archive
-from unlocked.store._unfinished import BESIDE
+from unlocked.store.checkpoints import BESIDE
 from unlocked.store.record import Record, to_frames
 from unlocked.vision.networks import NETWORKS
 

@@ -23,7 +23,7 @@ from unlocked.report._pending import MissingRuns, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.report.sources import load_existing_records as load_existing_records
 from unlocked.settings import flatten
-from unlocked.store._catalogue import can_draw
+from unlocked.store.catalogue import can_draw
 
 
 def context_of(item: Item, plan: Plan, results: Path) -> Context:

@@ -27,7 +27,7 @@ from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.report import build as builds
 from unlocked.report._pending import MissingRuns
 from unlocked.report.sources import FIGURES, Sources
-from unlocked.store._catalogue import was_shipped
+from unlocked.store.catalogue import was_shipped
 from unlocked.store.record import Record, to_frames
 
 

@@ -28,7 +28,7 @@ from unlocked.planning import _shipped, migrations
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
-from unlocked.store import _travel, _unfinished, archive
+from unlocked.store import archive, checkpoints, travel
 from unlocked.store.record import Record, load_readable, load_unfinished, to_frames
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
@@ -120,7 +120,7 @@ def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool) -> p
         if folder.name in finished and folder.name not in sources.catalogue.unfinished:
             continue
         run = sources.plan.possible_runs.get(folder.name)
-        saved = sources.catalogue.find_checkpoint(folder.name) or next(iter(_unfinished.list_saved(folder)), None)
+        saved = sources.catalogue.find_checkpoint(folder.name) or next(iter(checkpoints.list_saved(folder)), None)
         if saved and (run or saved.settings):
             begun.append((load_unfinished(saved, run), saved))
             finished.pop(folder.name, None)
@@ -128,7 +128,7 @@ def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool) -> p
             say(f"{folder.name} is not packed: its checkpoint is damaged, or needs the --set of its training")
     if not (finished or begun):
         _refuse_emptying(table if table.exists() else path, sources)
-    _travel.pack_runs(finished.values(), begun, path, small)
+    travel.pack_runs(finished.values(), begun, path, small)
     if begun:
         size = human_bytes(path.stat().st_size)
         say(f"{path} ({size}) has {plural(len(begun), 'unfinished run')} and {len(finished)} finished")
@@ -184,11 +184,11 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     outcomes: dict[str, str] = {}
     weights = filter(Path.is_file, [_shipped.WEIGHTS / f"{plan.scale.name}.zip"])
     for pack in reversed([*sources.packs, *weights] if path == SHIPPED else [first]):
-        outcomes = _travel.restore_runs(pack, sources.results) | outcomes
-    made = [name for name, outcome in outcomes.items() if outcome in (_travel.RESTORED, _travel.CONTINUABLE)]
+        outcomes = travel.restore_runs(pack, sources.results) | outcomes
+    made = [name for name, outcome in outcomes.items() if outcome in (travel.RESTORED, travel.CONTINUABLE)]
     parts = [f"{plural(len(made), 'run')} of {first} restored in {sources.results}"]
     parts += [
-        f"{count} {words}" for words, count in Counter(outcomes.values()).items() if words not in ("", _travel.RESTORED)
+        f"{count} {words}" for words, count in Counter(outcomes.values()).items() if words not in ("", travel.RESTORED)
     ]
     if others := sum(name not in plan.possible_runs for name in made):
         parts.append(f"tables show {others} of them only with the --scale, --set and --runtime of their training")

@@ -31,7 +31,7 @@ from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
 from unlocked.store import archive, integrity, migrations, record
-from unlocked.store._catalogue import Catalogue
+from unlocked.store.catalogue import Catalogue
 from unlocked.vision.data import DATASETS
 
 DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}

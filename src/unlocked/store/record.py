@@ -31,7 +31,7 @@ from unlocked.planning import config
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError
 from unlocked.settings import flatten
-from unlocked.store import _unfinished, integrity, migrations
+from unlocked.store import checkpoints, integrity, migrations
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 HISTORY = {
@@ -69,7 +69,7 @@ class Record:
         """How far an unfinished run has come, e.g. `epoch 12 of 100`; empty for a finished one."""
         if self.summary["status"] != UNFINISHED:
             return ""
-        return _unfinished.describe_progress(self.run, self.summary["counts"]["gradients"])
+        return checkpoints.describe_progress(self.run, self.summary["counts"]["gradients"])
 
     @property
     def device(self) -> str:
@@ -81,7 +81,7 @@ class Record:
     def restarts(self) -> list[float]:
         """The epochs at which the training went on from a small state; the steps, if it has no epochs."""
         epochs = self.run.get("optim.epochs")
-        per_step = epochs / _unfinished.count_gradients(self.run) if epochs else 1
+        per_step = epochs / checkpoints.count_gradients(self.run) if epochs else 1
         legs = self.summary["provenance"].get("legs", ())
         return [leg["steps"][0] * per_step for leg in legs if leg["from_small_state"]]
 
@@ -141,7 +141,7 @@ def to_frames(records: Iterable[Record]) -> Frames:
 
 def partial_folder(folder: Path) -> Path:
     """Return the folder that holds a run's files during training."""
-    return folder.with_name(folder.name + _unfinished.PARTIAL)
+    return folder.with_name(folder.name + checkpoints.PARTIAL)
 
 
 def summary_backup_path(folder: Path) -> Path:
@@ -225,7 +225,7 @@ def load(folder: str | Path) -> Record:
     return Record(folder, run, history, summary)
 
 
-def load_unfinished(saved: _unfinished.Saved, run: Run | None = None) -> Record:
+def load_unfinished(saved: checkpoints.Saved, run: Run | None = None) -> Record:
     """Return what a checkpoint has of its run's record. `run` is needed for checkpoints of earlier releases."""
     run = run or migrations.build_recorded_run(saved.settings or {}, saved.summary, saved.path)
     history = pd.DataFrame(saved.read_rows(), columns=list(HISTORY)).astype(HISTORY)

@@ -12,9 +12,9 @@ from unlocked._plugins import load_plugins
 from unlocked.errors import DataError, choose
 from unlocked.planning import _shipped, gpus
 from unlocked.store import archive, record
-from unlocked.store._travel import restore_runs
 from unlocked.store._weights import load_model
 from unlocked.store.integrity import WEIGHTS
+from unlocked.store.travel import restore_runs
 from unlocked.training import runner
 from unlocked.vision.evaluate import accuracy_and_loss
 

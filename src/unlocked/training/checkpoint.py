@@ -19,9 +19,9 @@ from unlocked.errors import Interrupted, MachineError, named
 from unlocked.papers.base import Training
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError
-from unlocked.store import _small, _unfinished, archive, integrity, migrations, provenance, record
-from unlocked.store._unfinished import checkpoint_name
-from unlocked.training._plugin_state import PluginState
+from unlocked.store import archive, checkpoints, integrity, migrations, provenance, record, small_states
+from unlocked.store.checkpoints import checkpoint_name
+from unlocked.training.plugin_state import PluginState
 from unlocked.training.recorder import Recorder, to_rows
 
 
@@ -60,8 +60,8 @@ class Checkpoint:
         renamed and never loaded. If an intact file cannot be restored, it is renamed too, and `UnusableCheckpoint` is
         raised because the training may be partly restored.
         """
-        ranks = {saved.path: saved.rank for saved in _unfinished.list_saved(self.recorder.folder)}
-        paths = _unfinished.list_checkpoints(self.recorder.folder)
+        ranks = {saved.path: saved.rank for saved in checkpoints.list_saved(self.recorder.folder)}
+        paths = checkpoints.list_checkpoints(self.recorder.folder)
         position = None
         for path in sorted(paths, key=lambda path: ranks.get(path, (0, False)), reverse=True):
             if path.name != checkpoint_name(path):
@@ -71,14 +71,14 @@ class Checkpoint:
                 stored = torch.load(path, map_location="cpu", weights_only=True, mmap=self.recorder.run.device != "cpu")
                 state = migrations.upgrade_checkpoint(stored, path, self.images)
                 if not self.is_compatible(state):
-                    saved = _unfinished.Saved(
-                        _unfinished.move_checkpoint(path, _unfinished.KEPT), None, state["summary"]
+                    saved = checkpoints.Saved(
+                        checkpoints.move_checkpoint(path, checkpoints.KEPT), None, state["summary"]
                     )
                     if position is None:
-                        say(_unfinished.explain_unused(saved, self.recorder.run, not self._has_same_images(state)))
+                        say(checkpoints.explain_unused(saved, self.recorder.run, not self._has_same_images(state)))
                 elif position is None:
                     position = self.restore(state)
-                    _unfinished.move_checkpoint(path, _unfinished.PARTIAL)
+                    checkpoints.move_checkpoint(path, checkpoints.PARTIAL)
         if position is None:
             self.tell_of_0_1_0()
         return position or (0, 0)
@@ -94,7 +94,7 @@ class Checkpoint:
 
     @functools.cached_property
     def _unordered_images(self) -> str:
-        return _small.hash_unordered(self.recorder.data) if self.recorder.data else self.images
+        return small_states.hash_unordered(self.recorder.data) if self.recorder.data else self.images
 
     def _has_same_images(self, state: dict[str, Any]) -> bool:
         if state["images"] == self.images:
@@ -122,7 +122,7 @@ class Checkpoint:
         if span not in range(self.training.spans) or done not in range(self.training.length(span) + 1):
             raise ValueError(f"there are no {done} steps of span {span}")
         is_small = state["summary"].get("small")
-        self.training.restore(_small.widen_state(state["training"]) if is_small else state["training"])
+        self.training.restore(small_states.widen_state(state["training"]) if is_small else state["training"])
         self.plugins.restore(state.get("plugins"))
         if not self._has_same_code(state):  # the record must not pass for one that today's code made alone
             recorder.code = migrations.upgrade_code(state["summary"]["provenance"], recorder.run)
@@ -169,7 +169,7 @@ class Checkpoint:
             "summary": recorder.saved,
             "latest": to_rows(glance(recorder.gradients), recorder.seconds) if glance else [],
         }
-        _unfinished.write_progress(save_checkpoint(state, self.folder), state)
+        checkpoints.write_progress(save_checkpoint(state, self.folder), state)
         self.saved = time.monotonic()
 
 
@@ -199,5 +199,5 @@ def save_checkpoint(state: dict[str, Any], folder: Path) -> Path:
     for path in older:
         if path != whole:
             path.unlink(missing_ok=True)
-            _unfinished.locate_progress(path).unlink(missing_ok=True)
+            checkpoints.locate_progress(path).unlink(missing_ok=True)
     return whole

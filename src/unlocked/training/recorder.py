@@ -25,7 +25,7 @@ from unlocked.papers.run import Run
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.report._check import Commentary, is_published
 from unlocked.store import provenance, record
-from unlocked.store._unfinished import describe_progress
+from unlocked.store.checkpoints import describe_progress
 from unlocked.tracking.logger import Mirror
 
 if TYPE_CHECKING:

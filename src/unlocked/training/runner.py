@@ -33,8 +33,8 @@ from unlocked.store.integrity import folder_of, try_lock
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.tracking.logger import mode_of, share_wandb
 from unlocked.training import allocator, checkpoint, loop
-from unlocked.training._pause import has_passed
-from unlocked.training._plugin_state import PluginState, rewind
+from unlocked.training.pause import has_passed
+from unlocked.training.plugin_state import PluginState, rewind
 from unlocked.training.recorder import Recorder, Stop
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset

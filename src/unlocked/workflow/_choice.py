@@ -16,8 +16,7 @@ from unlocked.items.cell import matches
 from unlocked.planning._selection import Selected, note_unmatched, select_cells
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import Item, Plan
-from unlocked.store import _catalogue
-from unlocked.store._catalogue import Catalogue, can_draw
+from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
 from unlocked.vision import data
 
 LONG = 300.0  # estimated seconds from which a run is worth more than one thread
@@ -60,7 +59,7 @@ def choose_all(plan: Plan, catalogue: Catalogue) -> Choice:
     here = catalogue.recorded.union(catalogue.unfinished)
     begun = [name for name, item in plan.items.items() if item.experiments and here & {*item.runs}]
     begun = [name for name in begun if can_draw(plan.items[name], catalogue.list_drawable(plan.items[name]))]
-    shipped = [name for name, item in plan.items.items() if _catalogue.was_shipped(item, plan.scale.name)]
+    shipped = [name for name, item in plan.items.items() if was_shipped(item, plan.scale.name)]
     return Choice(catalogue, {}, {*begun, *shipped})
 
 

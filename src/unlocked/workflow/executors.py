@@ -13,7 +13,7 @@ from typing import Any
 
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
-from unlocked.training._cards import SLOTS
+from unlocked.training.cards import SLOTS
 from unlocked.workflow.rules import group_of
 from unlocked.workflow.snakemake_patches import limit_group_time
 

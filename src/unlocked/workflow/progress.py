@@ -21,8 +21,8 @@ from unlocked._utils.paths import PROGRAM
 from unlocked._utils.units import human_time, plural
 from unlocked.planning.plan import Plan
 from unlocked.store import integrity
-from unlocked.store._catalogue import STARTING as STARTING
-from unlocked.store._unfinished import BESIDE, CUT_SHORT, RESTARTS, describe_progress
+from unlocked.store.catalogue import STARTING as STARTING
+from unlocked.store.checkpoints import BESIDE, CUT_SHORT, RESTARTS, describe_progress
 from unlocked.workflow.scheduling import Call
 from unlocked.workflow.terminal import STATUS
 

@@ -32,7 +32,7 @@ from unlocked.planning._shipped import OWN, PARTIAL, is_shipped
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.resources import Resources, estimate_job
 from unlocked.settings import Settings, build, dotted, setting
-from unlocked.store._catalogue import Catalogue
+from unlocked.store.catalogue import Catalogue
 from unlocked.store.integrity import closest_existing, refuse_impossible
 from unlocked.workflow import snakemake_patches, targets, terminal
 from unlocked.workflow._choice import Choice, Request, choose_all, choose_runs, share_cores

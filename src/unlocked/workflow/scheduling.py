@@ -21,8 +21,8 @@ from unlocked.errors import choose
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Item, Plan
 from unlocked.store import integrity
-from unlocked.store._catalogue import Catalogue
-from unlocked.store._unfinished import explain_unused
+from unlocked.store.catalogue import Catalogue
+from unlocked.store.checkpoints import explain_unused
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.workflow import fork_server
 from unlocked.workflow._choice import Choice, choose_all

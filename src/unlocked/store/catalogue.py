@@ -17,7 +17,7 @@ from unlocked.planning import _shipped
 from unlocked.planning.config import read_yaml
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.plugin_code import UNREADABLE
-from unlocked.store import _unfinished, integrity, migrations, provenance
+from unlocked.store import checkpoints, integrity, migrations, provenance
 
 STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
 
@@ -52,13 +52,13 @@ class Catalogue:
         summaries = (results / plan.scale.name).glob("*/*/summary.json")
         self.recorded = {path.parent.name for path in summaries} & self.runs.keys()  # whether valid or not
         self.table = _shipped.find_table(figures, plan.scale)
-        checkpoints = (results / plan.scale.name).glob("*/*/checkpoint-*.pt")
-        self.begun = {path.parent.stem for path in checkpoints} & self.runs.keys()
+        files = (results / plan.scale.name).glob("*/*/checkpoint-*.pt")
+        self.begun = {path.parent.stem for path in files} & self.runs.keys()
         self.packed: dict[str, float] = {}  # finished runs, with their seconds
         self._listed: dict[str, Entry] = {}  # what the tables say
         for table in _shipped.list_tables(figures, plan.scale):
             self._read_table(table)
-        self.list_saved = functools.cache(lambda name: _unfinished.list_saved(self.folder(name)))
+        self.list_saved = functools.cache(lambda name: checkpoints.list_saved(self.folder(name)))
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), self.runs[name]))
         self._slowness = functools.cache(self._measure_slowness)
 
@@ -93,10 +93,10 @@ class Catalogue:
         if run is None or name not in self.recorded or not run.list_plugins():
             return False
         if UNREADABLE in run.code:  # never valid, and trained at every call
-            return Path(f"{self.folder(name)}{_unfinished.PARTIAL}").exists()
+            return Path(f"{self.folder(name)}{checkpoints.PARTIAL}").exists()
         return not self.is_valid(name)
 
-    def find_checkpoint(self, name: str) -> _unfinished.Saved | None:
+    def find_checkpoint(self, name: str) -> checkpoints.Saved | None:
         """Return the checkpoint from which a run would go on here."""
         saved = self.list_saved(name) if name in self.begun else ()
         return next((one for one in saved if one.fits(self.runs[name])), None)
@@ -106,7 +106,7 @@ class Catalogue:
         """How far each unfinished run has come, e.g. `epoch 12 of 100`."""
         names = sorted(self.begun | (self._listed.keys() - self.packed.keys()) & self.runs.keys())
         entries = ((name, entry) for name in names if (entry := self.look_up(name)).state == "unfinished")
-        return {name: _unfinished.describe_progress(self.runs[name], entry.gradients) for name, entry in entries}
+        return {name: checkpoints.describe_progress(self.runs[name], entry.gradients) for name, entry in entries}
 
     @property
     def known(self) -> set[str]:
@@ -115,9 +115,9 @@ class Catalogue:
 
     def find_stretch(self, name: str) -> tuple[float, float]:
         """Return the shares of a run that are done here, and that will be when it pauses or ends."""
-        total = _unfinished.count_gradients(self.runs[name])
+        total = checkpoints.count_gradients(self.runs[name])
         done = saved.gradients if (saved := self.find_checkpoint(name)) else 0
-        return min(done, total - 1) / total, (_unfinished.find_pause(self.runs[name]) or total) / total
+        return min(done, total - 1) / total, (checkpoints.find_pause(self.runs[name]) or total) / total
 
     def folder(self, name: str) -> Path:
         """Return the folder of a run's record."""

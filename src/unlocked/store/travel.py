@@ -16,8 +16,8 @@ import jsonschema
 from unlocked._utils.atomic import atomically
 from unlocked.errors import DataError, named
 from unlocked.papers import PAPERS
-from unlocked.store import _unfinished, _weights, archive, integrity, record
-from unlocked.store._unfinished import Saved
+from unlocked.store import _weights, archive, checkpoints, integrity, record
+from unlocked.store.checkpoints import Saved
 from unlocked.store.integrity import WEIGHTS
 from unlocked.store.record import Record
 
@@ -59,13 +59,13 @@ def _shrink_file(one: Record, file: Path, folder: Path) -> Path:
     import torch
     from safetensors.torch import save_file
 
-    from unlocked.store._small import halve, shrink_state
+    from unlocked.store.small_states import halve, shrink_state
 
     if file.name == WEIGHTS:
         weights, metadata = _weights.read_weights(file)
         save_file({name: halve(tensor) for name, tensor in weights.items()}, folder / WEIGHTS, metadata)
         return folder / WEIGHTS
-    state = _unfinished.load_state(file)
+    state = checkpoints.load_state(file)
     training = shrink_state(state["training"], PAPERS[one.run.paper].momentum_key)
     torch.save(state | {"training": training, "summary": one.summary, "rows": len(state["rows"])}, folder / SMALL_STATE)
     return folder / SMALL_STATE
@@ -122,8 +122,8 @@ def _restore_record(one: Record, packed: zipfile.ZipFile, weights: str | None) -
         _extract(packed, weights, one.folder)
         return "given their weights"
     superseded = [saved.path for saved in _list_alike(one)]
-    for path in {*_unfinished.list_checkpoints(one.folder)}.difference(superseded):
-        _unfinished.move_checkpoint(path, _unfinished.KEPT)
+    for path in {*checkpoints.list_checkpoints(one.folder)}.difference(superseded):
+        checkpoints.move_checkpoint(path, checkpoints.KEPT)
     if weights:
         _extract(packed, weights, record.partial_folder(one.folder))
     _forget_mirror(one)
@@ -144,7 +144,7 @@ def _restore_state(one: Record, packed: zipfile.ZipFile, checkpoint: str | None)
     else:
         path = _extract(packed, checkpoint, record.partial_folder(one.folder))
     state = {"settings": one.run.settings(), "summary": one.summary, "rows": rows, "latest": []}
-    _unfinished.write_progress(path, state)
+    checkpoints.write_progress(path, state)
     _forget_mirror(one)
     return CONTINUABLE
 
@@ -154,11 +154,11 @@ def _extract_small_state(packed: zipfile.ZipFile, member: str, folder: Path, row
     import torch
 
     with tempfile.TemporaryDirectory() as scratch:
-        state = _unfinished.load_state(_extract(packed, member, Path(scratch)))
+        state = checkpoints.load_state(_extract(packed, member, Path(scratch)))
         state["rows"] = rows[: state["rows"]]
         new = atomically(folder / SMALL_STATE, lambda path: torch.save(state, path))
     integrity.flush(new)
-    return new.replace(folder / _unfinished.checkpoint_name(new))
+    return new.replace(folder / checkpoints.checkpoint_name(new))
 
 
 def _list_alike(one: Record) -> list[Saved]:
@@ -167,7 +167,7 @@ def _list_alike(one: Record) -> list[Saved]:
     def name_origin(summary: Mapping[str, Any]) -> tuple[str, str]:
         return summary["provenance"]["code"], summary["provenance"]["data"]["checksum"]
 
-    return [own for own in _unfinished.list_saved(one.folder) if name_origin(own.summary) == name_origin(one.summary)]
+    return [own for own in checkpoints.list_saved(one.folder) if name_origin(own.summary) == name_origin(one.summary)]
 
 
 def _forget_mirror(one: Record) -> None:

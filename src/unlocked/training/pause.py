@@ -9,7 +9,7 @@ from contextlib import contextmanager
 
 from unlocked.papers.base import evaluation_points
 from unlocked.papers.run import Run
-from unlocked.store._unfinished import count_gradients, find_pause
+from unlocked.store.checkpoints import count_gradients, find_pause
 
 GRACE = 30.0  # seconds by which an evaluation may pass the deadline, and that its interruption may cost
 
