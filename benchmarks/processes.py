@@ -33,9 +33,8 @@ from torch.nn.parallel import DistributedDataParallel
 from gossip import BATCH, IMAGES, SIZE
 from unlocked.gossip import AsyncGossip
 from unlocked.gossip.clock import Slowdown
-from unlocked.gossip.distributed import rendezvous
 from unlocked.gossip.distributed.exchange import Memory
-from unlocked.gossip.distributed.wire import Channel, read
+from unlocked.gossip.distributed.wire import LOOPBACK, Channel, read
 from unlocked.items.measures import settled
 from unlocked.papers import PAPERS
 from unlocked.papers.acid import settings as acid
@@ -137,10 +136,9 @@ def outcome(run: acid.ProcessRun) -> Outcome:
     try:
         for _ in training.advance(0, 0):
             pass
-        assert training.coordinator is not None
-        seconds = training.coordinator.finish().seconds
+        seconds = training.state()["seconds"]
         counts = training.counts()
-        tallies = training.tallies()
+        tallies = training.progress.tallies.values()
         cpu = [sum(getattr(tally, f"{name}cpu_seconds") for tally in tallies) for name in ("useful_", "overhead_")]
         return Outcome(counts["gradients"], counts.get("communications", 0), seconds, *cpu)
     finally:
@@ -182,27 +180,26 @@ def bare(size: int, count: int) -> dict[str, float]:
 
     Returns the seconds per exchange by gloo, and the CPU seconds of both processes per exchange through shared memory.
     """
-    store, port = rendezvous.serve("127.0.0.1")
+    folder = tempfile.TemporaryDirectory()
     context = multiprocessing.get_context("forkserver")
     lines = socket.socketpair()
     ends = []
     for worker, line in enumerate(lines):
         here, there = socket.socketpair()
-        context.Process(target=exchange_alone, args=(there, line, port, worker, size, count)).start()
+        context.Process(target=exchange_alone, args=(there, line, folder.name, worker, size, count)).start()
         there.close()
         line.close()
         ends.append(Channel(here))
     (one, *cpu), (other, *more) = (end.receive()[1:] for end in ends)
-    del store
+    folder.cleanup()
     return {"gloo": max(one, other) / count, "cpu": (cpu[0] + more[0]) / count}
 
 
-def exchange_alone(end: socket.socket, line: socket.socket, port: int, worker: int, size: int, count: int) -> None:
+def exchange_alone(end: socket.socket, line: socket.socket, folder: str, worker: int, size: int, count: int) -> None:
     """Be one of the two processes: exchange vectors in both ways and send the times to the parent process."""
     torch.set_num_threads(1)
-    os.environ["GLOO_SOCKET_IFNAME"] = rendezvous.interface_name("lo")
-    store = dist.TCPStore("127.0.0.1", port, is_master=False, wait_for_workers=False)
-    dist.init_process_group("gloo", store=store, rank=worker, world_size=PAIR)
+    os.environ["GLOO_SOCKET_IFNAME"] = LOOPBACK
+    dist.init_process_group("gloo", init_method=f"file://{folder}/store", rank=worker, world_size=PAIR)
     x = torch.zeros(size)
     received = torch.zeros(size)
     begun = 0.0
@@ -213,8 +210,9 @@ def exchange_alone(end: socket.socket, line: socket.socket, port: int, worker: i
             assert work is not None
             work.wait()
     seconds = time.perf_counter() - begun
-    Channel(end).send("took", seconds, share(line, worker, x, count))
+    cpu = share(line, worker, x, count)
     dist.destroy_process_group()
+    Channel(end).send("took", seconds, cpu)
 
 
 def share(line: socket.socket, worker: int, x: torch.Tensor, count: int) -> float:
@@ -283,7 +281,7 @@ def loop(folder: str, rank: int, workers: int, slow: float, turns: int, gradient
     gradients and averagings of all workers with gossip.
     """
     torch.set_num_threads(1)
-    os.environ["GLOO_SOCKET_IFNAME"] = rendezvous.interface_name("lo")
+    os.environ["GLOO_SOCKET_IFNAME"] = LOOPBACK
     dist.init_process_group("gloo", init_method=f"file://{folder}/store", rank=rank, world_size=workers)
     seconds = 1e-3 * WAIT_MILLISECONDS / LAYERS * (slow if rank == 0 else 1.0)
     found = []

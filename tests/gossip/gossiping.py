@@ -28,10 +28,10 @@ from torch import nn
 
 from unlocked.errors import SettingError
 from unlocked.gossip import AsyncGossip
-from unlocked.gossip.distributed import async_gossip, averaging, parameters, rendezvous
+from unlocked.gossip.distributed import async_gossip, averaging, parameters, wire
 from unlocked.gossip.distributed.exchange import Memory
 
-os.environ.setdefault("GLOO_SOCKET_IFNAME", rendezvous.LOOPBACK)
+os.environ.setdefault("GLOO_SOCKET_IFNAME", wire.LOOPBACK)
 CONTEXT = get_context("forkserver")
 CONTEXT.set_forkserver_preload(
     ["__main__", "unlocked.gossip.distributed.async_gossip", "scipy.linalg", "torch._dynamo"]

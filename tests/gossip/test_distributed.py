@@ -1,4 +1,4 @@
-"""Tests the building blocks of gossip between processes: vectors, averagings, messages, the rendezvous and the key."""
+"""Tests the building blocks of gossip between processes: vectors, averagings, messages and the key."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import networkx as nx
 import numpy as np
@@ -21,9 +20,9 @@ import pytest
 import torch
 from scipy.stats import chisquare
 
-from unlocked.errors import MachineError, SettingError
+from unlocked.errors import SettingError
 from unlocked.gossip import topology
-from unlocked.gossip.distributed import rendezvous, vectors, wire
+from unlocked.gossip.distributed import vectors, wire
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.exchange import Memory
 from unlocked.gossip.distributed.start import _derive_key
@@ -31,7 +30,6 @@ from unlocked.gossip.distributed.vectors import Vectors
 from unlocked.gossip.distributed.wire import Channel, Stranger
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.reference import replay
-from unlocked.papers.acid.processes import launch
 
 
 class Clock:
@@ -105,7 +103,7 @@ def test_what_happens_meanwhile_changes_no_sum(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_looking_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Copies hold the vectors as of the last event, and `age` is the time since then, without pauses.
+    """Copies hold the vectors as of the last event, and `age` is the time since then.
 
     Without momentum the copy of x̃ is that of x.
     """
@@ -113,8 +111,7 @@ def test_looking_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     worker = Vectors(torch.zeros(3), Constants(0.5, 0.5, 1.0), "exact")
     worker.x_tilde += 2.0
     worker.begin(2.0, 1.0)
-    clock.now = 3.0
-    worker.pass_over(2.0)
+    clock.now = 1.0
     x, x_tilde, m, age = worker.copies()
     assert (x.tolist(), x_tilde.tolist(), m.tolist(), age) == ([0.0] * 3, [2.0] * 3, [0.0] * 3, 1.5)
     x += 1.0
@@ -139,7 +136,8 @@ def together(graph: nx.Graph, rate: float = 2.0, length: int = 50, **options) ->
     places = {k: ("127.0.0.1", worker.connect("127.0.0.1")) for k, worker in enumerate(workers)}
     try:
         for worker in workers:
-            worker.meet(places)
+            for peer, place in places.items():
+                worker.locate(peer, place)
             worker.vectors.begin(0.001, 0.0)
             worker.resume()
         assert not any(worker.missing({*places}, 5.0) for worker in workers)
@@ -238,6 +236,7 @@ def test_a_peer_that_is_gone_or_silent_is_not_asked_again(monkeypatch: pytest.Mo
     """
     with together(topology.build("star", 3)) as (hub, gone, silent):
         gone.close()
+        silent.locate(0, None)
         hub.timeout = 0.2
         monkeypatch.setattr(silent, "_on_request", lambda *_: None)
         deadline = time.monotonic() + 20
@@ -258,7 +257,7 @@ def test_neighbours_out_of_reach_are_missed() -> None:
     nobody = socket.create_server(("127.0.0.1", 0))
     port = nobody.getsockname()[1]
     nobody.close()
-    alone.meet(dict.fromkeys(range(5), ("127.0.0.1", port)))
+    alone.locate(0, ("127.0.0.1", port))
     assert alone.missing({0, 2, 3}, 0.2) == [0, 2]
     alone.close()
     assert alone.missing({0, 2, 3}, 0.2) == []
@@ -334,130 +333,6 @@ def test_what_is_no_message_ends_a_connection(data: bytes) -> None:
     here.close()
 
 
-def test_strangers_are_not_let_in(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A process that does not know the key is turned away, and the next one is let in. The key is not in the store."""
-    store = torch.distributed.HashStore()
-    monkeypatch.setattr(rendezvous, "rendezvous", lambda: store)
-    monkeypatch.setenv(wire.KEY, "secret")
-    reception = rendezvous.Reception(2, "lo")
-    host, port = store.get(rendezvous.ADDRESS).decode().split()
-    assert host == "127.0.0.1"
-
-    def come() -> None:
-        with pytest.raises((Stranger, OSError)):
-            rendezvous.connect(host, int(port), b"wrong", 1)
-        with pytest.raises(MachineError, match=f"rank 1 lost the coordinator at {host}"):
-            rendezvous.find(b"wrong", 1)
-        channels.append(rendezvous.find(wire.shared_key(), 1)[2])
-
-    channels: list[Channel] = []
-    guest = threading.Thread(target=come)
-    guest.start()
-    ((rank, channel),) = reception.arrivals(seconds=20)
-    guest.join(20)
-    channel.send("welcome")
-    assert rank == 1
-    assert channels[0].receive() == ["welcome"]
-    assert list(reception.arrivals(seconds=0.1)) == []  # no other rank connects
-    assert store.num_keys() == 1  # the address
-    reception.close()
-
-
-def test_a_rank_that_a_run_does_without_takes_part_in_the_next(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A rank that the current run does not need waits until the run is over, then connects again for the next one."""
-    store = torch.distributed.HashStore()
-    monkeypatch.setattr(rendezvous, "rendezvous", lambda: store)
-    monkeypatch.setenv(wire.KEY, "secret")
-    reception = rendezvous.Reception(3, "lo")
-    monkeypatch.setattr(launch, "_reception", reception)
-    words: dict[int, list[bool]] = {1: [], 2: []}
-
-    def come(rank: int) -> None:
-        for _ in range(2):
-            words[rank].append(launch.take_part(rendezvous.find(wire.shared_key(), rank)[2], run_of))
-
-    def run_of(_: str) -> Any:
-        raise AssertionError("there is no run")
-
-    guests = [threading.Thread(target=come, args=(rank,)) for rank in words]
-    for guest in guests:
-        guest.start()
-    assert not reception.met
-    ((rank, channel, process),) = launch.lines({1}, *2 * [None])
-    assert (rank, process) == (1, None)
-    rendezvous.farewell(channel, "spared")  # instead of starting a run
-    assert words[2] == []
-    for _, channel in reception.arrivals(seconds=20):
-        rendezvous.farewell(channel, "dismissed", "")
-    for guest in guests:
-        guest.join(20)
-    assert words == {1: [True, False], 2: [True, False]}
-    reception.close()
-
-
-def test_an_address_that_a_restart_has_left_is_read_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A rank that reads the address of an earlier rank 0 retries until the new rank 0 has stored its own.
-
-    If no rank 0 answers in time, the error names the address.
-    """
-    store = torch.distributed.HashStore()
-    monkeypatch.setattr(rendezvous, "rendezvous", lambda: store)
-    monkeypatch.setenv(wire.KEY, "secret")
-    with socket.create_server(("127.0.0.1", 0)) as nobody:
-        stale = nobody.getsockname()[1]
-    store.set(rendezvous.ADDRESS, f"127.0.0.1 {stale}")
-    with pytest.raises(MachineError, match=f"rank 1 finds nobody at 127.0.0.1:{stale}"):
-        rendezvous.find(wire.shared_key(), 1, seconds=0.2)
-    found: list[Channel] = []
-    guest = threading.Thread(target=lambda: found.append(rendezvous.find(wire.shared_key(), 1)[2]))
-    guest.start()
-    reception = rendezvous.Reception(2, "lo")
-    ((rank, channel),) = reception.arrivals(seconds=20)
-    guest.join(20)
-    channel.send("welcome")
-    assert (rank, found[0].receive()) == (1, ["welcome"])
-    reception.close()
-
-
-def test_all_ranks_hear_what_rank_0_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """If rank 0 refuses a setting, the other ranks end with its error message instead of waiting for an address."""
-    store = torch.distributed.HashStore()
-    monkeypatch.setattr(rendezvous, "rendezvous", lambda: store)
-    monkeypatch.setenv(wire.KEY, "secret")
-    heard: list[str] = []
-
-    def come(rank: int) -> None:
-        with pytest.raises(MachineError) as caught:
-            rendezvous.find(wire.shared_key(), rank)
-        heard.append(str(caught.value))
-
-    guests = [threading.Thread(target=come, args=(rank,)) for rank in (1, 2)]
-    for guest in guests:
-        guest.start()
-    with pytest.raises(SettingError, match="interface = 'none7'"):
-        rendezvous.Reception(3, "none7")
-    for guest in guests:
-        guest.join(20)
-    assert len(heard) == 2
-    assert all("rank 0 refused interface = 'none7': has no IPv4 address" in line for line in heard)
-
-
-def test_a_rendezvous_that_cannot_be_is_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A missing address of rank 0 and a rank 0 that has ended are both reported in one line."""
-    monkeypatch.setenv("RANK", "1")
-    monkeypatch.setenv("WORLD_SIZE", "2")
-    monkeypatch.delenv("MASTER_ADDR", raising=False)
-    with pytest.raises(MachineError, match="no rank 0 at <no MASTER_ADDR>"):
-        rendezvous.rendezvous()
-    with socket.create_server(("127.0.0.1", 0)) as nobody:
-        monkeypatch.setenv("MASTER_PORT", str(nobody.getsockname()[1]))
-    monkeypatch.setenv("MASTER_ADDR", "127.0.0.1")
-    monkeypatch.setattr(rendezvous, "START_SECONDS", 0.5)
-    with pytest.raises(MachineError, match=r"no rank 0 at 127\.0\.0\.1:") as caught:
-        rendezvous.rendezvous()
-    assert "\n" not in str(caught.value)
-
-
 def test_the_key_is_the_users_alone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """The key comes from the environment, or else from a file that is created once and only the user can read.
 
@@ -479,10 +354,10 @@ def test_the_key_is_the_users_alone(monkeypatch: pytest.MonkeyPatch, tmp_path: P
 
 def test_interfaces() -> None:
     """`lo` is the loopback address; a network interface that does not exist is refused."""
-    assert rendezvous.interface_address("lo") == "127.0.0.1"
-    assert rendezvous.interface_name("eth7") == "eth7"
+    assert wire.interface_address("lo") == "127.0.0.1"
+    assert wire.interface_name("eth7") == "eth7"
     with pytest.raises(SettingError, match="lo"):
-        rendezvous.interface_address("nosuch0")
+        wire.interface_address("nosuch0")
 
 
 @pytest.mark.skipif(not torch.cuda.is_available(), reason="needs a GPU")
@@ -562,4 +437,4 @@ def test_every_training_has_a_key_of_its_own(monkeypatch):
 
 
 def test_the_first_of_several_interfaces_is_used():
-    assert rendezvous.interface_address("lo,other") == "127.0.0.1"
+    assert wire.interface_address("lo,other") == "127.0.0.1"

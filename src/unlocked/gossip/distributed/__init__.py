@@ -7,8 +7,6 @@ The package does not depend on particular networks, data sets or the settings of
 - `exchange`: shared memory through which workers on the same host exchange vectors.
 - `streams` and `ledger`: averagings between hosts, in chunks, and what outlives a broken connection.
 - `wire`: messages over sockets, and the handshake that checks the shared key.
-- `hub`: a central process that tracks its members and handles their messages.
-- `rendezvous`: how processes that torchrun or Slurm started connect to rank 0.
 
 Only `AsyncGossip` (in `async_gossip`) uses:
 

@@ -35,9 +35,8 @@ from unlocked.gossip.distributed._edits import total_norm
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
 from unlocked.gossip.distributed.parameters import ModelVectors, as_real, layout_of, list_trained
-from unlocked.gossip.distributed.rendezvous import interface_address
 from unlocked.gossip.distributed.steps import Steps, unwrap_model
-from unlocked.gossip.distributed.wire import join_threads
+from unlocked.gossip.distributed.wire import interface_address, join_threads
 
 VERSION = 2  # format of `state_dict`; states of version 1 have no version number
 _EXIT_SECONDS = 6.0  # for which the end of the process waits for gossip's threads

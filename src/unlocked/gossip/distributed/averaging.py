@@ -146,7 +146,7 @@ class Averaging:
         fixed_count: bool = False,
         in_turn: bool = False,
     ) -> None:
-        """Prepare the averagings; `connect` and `meet` or `locate` follow.
+        """Prepare the averagings; `connect` and `locate` follow.
 
         Args:
             timeout: seconds without progress after which a neighbour is disconnected.
@@ -225,12 +225,6 @@ class Averaging:
         self.threads.append(start_thread(admit, self.listener, lambda sock: self._welcome(sock, server=True)))
         return int(self.listener.getsockname()[1])
 
-    def meet(self, places: dict[int, tuple[str, int]], late: bool = False) -> None:
-        """Connect, once, to the neighbours in `places` (host and port by rank): those of lower rank, all if `late`."""
-        for peer in sorted(places.keys() & self._weights.keys()):
-            if peer < self.rank or late:
-                self._dial(places[peer], self.timeout)
-
     def locate(self, peer: int, place: tuple[str, int] | None) -> None:
         """Keep connecting to a neighbour of lower rank at this address whenever there is no link; None ends that."""
         with self.changed:
@@ -253,12 +247,9 @@ class Averaging:
                 if self._ended or peer in self.links or (place := self._places.get(peer)) is None:
                     self._dialling.remove(peer)
                     return
-            self._dial(place, DIAL_SECONDS)
+            with contextlib.suppress(*CONNECTION_ERRORS):
+                self._welcome(socket.create_connection(place, timeout=DIAL_SECONDS), server=False)
             pause = min(max(MIN_RETRY_SECONDS, 2 * pause), MAX_RETRY_SECONDS)
-
-    def _dial(self, place: tuple[str, int], seconds: float) -> None:
-        with contextlib.suppress(*CONNECTION_ERRORS):
-            self._welcome(socket.create_connection(place, timeout=seconds), server=False)
 
     def missing(self, peers: set[int], seconds: float) -> list[int]:
         """Wait up to `seconds` for neighbours among `peers` to connect. Return the missing ones (none after `stop`)."""

@@ -33,26 +33,35 @@ import sys
 import threading
 import time
 import traceback
+from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
 from typing import IO, Any, cast
 
 from unlocked.errors import named
 from unlocked.gossip.distributed import means
-from unlocked.gossip.distributed.hub import Hub
-from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, admit, handshake, limit_silence, start_thread
+from unlocked.gossip.distributed.wire import (
+    CONNECTION_ERRORS,
+    START_SECONDS,
+    Channel,
+    admit,
+    handshake,
+    limit_silence,
+    start_thread,
+)
 
-CONNECT_TIMEOUT = 300.0  # seconds that all workers have to connect
 TICK = 0.05  # seconds between two looks at the deadlines of unfinished means
 SHUTDOWN_GRACE = 5.0  # seconds for which a service that has failed waits until the workers have heard of it
 
 
-class Service(Hub):
+class Service:
     """Handles the messages of all workers; the module's docstring describes them."""
 
     def __init__(self, key: bytes) -> None:
-        super().__init__()
-        self.answers = {
+        self.changed = threading.Condition()  # its lock guards all attributes
+        self.here: set[int] = set()  # ranks of the connected workers
+        self.heard: dict[int, float] = {}  # time of each worker's last message, also of lost ones
+        self.answers: dict[str, Callable[..., None]] = {  # called under the lock, with a rank and a message's values
             "timed": self._on_step_time,
             "share": self._on_share,
             "ask": self._on_ask,
@@ -76,7 +85,7 @@ class Service(Hub):
     def run(self, workers: int) -> None:
         """Direct the means until none of the workers is left, or the service has failed."""
         with self.changed:
-            self.changed.wait_for(lambda: len(self.channels) >= workers or self.failure, CONNECT_TIMEOUT)
+            self.changed.wait_for(lambda: len(self.heard) >= workers or self.failure, START_SECONDS)
             while self.here and not self.failure:
                 for mean in self._means:
                     mean.advance(self.here, self.heard, time.monotonic())
@@ -103,18 +112,24 @@ class Service(Hub):
                     channel.close()
                     return
                 queue = self._posts[rank] = SimpleQueue()
-                self.join(rank, channel)
-            start_thread(self._post, rank, queue)
-            self.serve(rank)
+                self.here.add(rank)
+                self.heard[rank] = time.monotonic()
+                self.changed.notify_all()
+            start_thread(post, channel, queue)
+            with contextlib.suppress(*CONNECTION_ERRORS):
+                while (message := channel.receive())[0] in self.answers:
+                    with self.changed:
+                        self.heard[rank] = time.monotonic()
+                        if rank in self.here:
+                            self.answers[message[0]](rank, *message[1:])
+            with self.changed:
+                if rank in self.here and self._posts[rank] is queue:  # otherwise it has left, or connected again
+                    self._lose(rank, "lost its connection")
+                channel.close()
 
     def say(self, rank: int, *message: Any) -> None:
         """Queue a message for the thread that sends to this worker."""
         self._posts[rank].put(message)
-
-    def _post(self, rank: int, queue: SimpleQueue[tuple[Any, ...]]) -> None:
-        """Send the queued messages until the worker is lost, or has joined again with a new queue."""
-        while (message := queue.get()) and self._posts[rank] is queue:
-            super().say(rank, *message)
 
     def _on_step_time(self, rank: int, gradients: int, seconds: float, share: float) -> None:
         self._times[rank] = (gradients, seconds)
@@ -123,9 +138,10 @@ class Service(Hub):
         self.say(rank, "unit", seconds / gradients, min(self._shares.values()))
 
     def _on_leave(self, rank: int) -> None:
-        self.lose(rank, "ended")
+        self._lose(rank, "ended")
 
-    def lost(self, rank: int, reason: str) -> None:
+    def _lose(self, rank: int, reason: str) -> None:
+        self.here.remove(rank)
         self._posts[rank].put(())  # ends its thread
         self._shares.pop(rank, None)
         self._places.pop(rank, None)
@@ -178,6 +194,13 @@ class Service(Hub):
         for mean in self._means:
             mean.withdraw(rank)
         self.changed.notify_all()
+
+
+def post(channel: Channel, queue: SimpleQueue[tuple[Any, ...]]) -> None:
+    """Send a worker the queued messages, until an empty one or the end of the connection."""
+    with contextlib.suppress(*CONNECTION_ERRORS):
+        while message := queue.get():
+            channel.send(*message)
 
 
 def main() -> None:

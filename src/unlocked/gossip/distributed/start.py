@@ -21,12 +21,12 @@ from torch import Tensor, nn
 
 from unlocked.errors import SettingError, choose
 from unlocked.gossip import topology
-from unlocked.gossip.distributed import buffers, rendezvous, server
+from unlocked.gossip.distributed import buffers, server
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, warn_apart, welcome_on
 from unlocked.gossip.distributed.means import compare
 from unlocked.gossip.distributed.parameters import as_real, layout_of, list_frozen, local_shard
-from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, Channel, Stranger, shared_key
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, Channel, Stranger, connect, shared_key
 from unlocked.gossip.momentum import Constants
 
 INTERFACE = "GLOO_SOCKET_IFNAME"  # environment variable of torch.distributed
@@ -163,7 +163,7 @@ def _broadcast(tensor: Tensor, group: dist.ProcessGroup | None, beside: Tensor) 
 def channel_to(host: str, port: int, key: bytes, rank: int, invited: bool = False) -> Channel:
     """Connect this rank to the service. Raise `SettingError` if it cannot be reached or has a different key."""
     try:
-        return rendezvous.connect(host, port, key, rank)
+        return connect(host, port, key, rank)
     except Stranger:
         raise SettingError(KEY, "this rank's", "must be the same on all ranks: the service has another") from None
     except CONNECTION_ERRORS as error:

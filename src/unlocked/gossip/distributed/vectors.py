@@ -47,14 +47,8 @@ class Vectors:
     have been averaged with another host since then are as of that moment.
     """
 
-    def __init__(
-        self, start: Tensor, constants: Constants, dynamics: str, changed: threading.Condition | None = None
-    ) -> None:
-        """Start with x = x_tilde = `start`.
-
-        `dynamics` is one of `momentum.DYNAMICS`. The lock of `changed` guards the vectors; a caller that passes its own
-        condition can guard other data with the same lock.
-        """
+    def __init__(self, start: Tensor, constants: Constants, dynamics: str) -> None:
+        """Start with x = x_tilde = `start`. `dynamics` is one of `momentum.DYNAMICS`."""
         self.constants = constants
         self.dynamics = dynamics
         self.x = start.clone()
@@ -69,7 +63,7 @@ class Vectors:
         self.distance = math.nan  # squared distance to the last neighbour before the averaging, if it is measured
         self.replaced = 0  # how often x has jumped to other weights
         self.layout = ""  # workers average only if theirs are equal
-        self.changed = changed or threading.Condition()
+        self.changed = threading.Condition()  # its lock guards the vectors
         self._queued = torch.cuda.Event() if start.is_cuda else None
 
     @property
@@ -239,9 +233,3 @@ class Vectors:
             self.unit = unit
             self.last = time.perf_counter() - age * unit
             self.later.clear()
-
-    def pass_over(self, seconds: float) -> None:
-        """Exclude a pause of that many seconds, e.g. for a checkpoint, from the time since the last event."""
-        with self.locked():
-            self.last += seconds
-            self.later = {start: (stop, last + seconds) for start, (stop, last) in self.later.items()}

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import fcntl
 import hashlib
 import hmac
 import json
@@ -19,6 +20,7 @@ import secrets
 import socket
 import stat
 import struct
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -33,6 +35,9 @@ CONNECTION_ERRORS = (EOFError, OSError)  # raised by sending and receiving when 
 KEY = "UNLOCKED_KEY"  # environment variable with the user's secret
 KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}  # seconds, seconds, unanswered probes
 PROOF_SECONDS = 10.0  # time limit of the handshake
+START_SECONDS = 300.0  # time limit for all processes to connect: imports from a network file system can be slow
+LOOPBACK = "lo0" if sys.platform == "darwin" else "lo"
+ADDRESS_OF_INTERFACE = 0xC0206921 if sys.platform == "darwin" else 0x8915  # SIOCGIFADDR
 NONCE = DIGEST = 32  # bytes
 SIZES = struct.Struct("<IQ")  # bytes of the JSON, bytes of all arrays
 TEXT_MOST = 2**24  # largest sizes that are accepted
@@ -41,6 +46,25 @@ BYTES_MOST = 2**38
 
 class Stranger(EOFError):
     """Raised if the other end does not know the key or does not follow the protocol."""
+
+
+def interface_name(interface: str) -> str:
+    """Return the interface's name on this system. `lo` means the loopback interface on all systems."""
+    return LOOPBACK if interface == "lo" else interface
+
+
+def interface_address(interface: str) -> str:
+    """Return the IPv4 address of a network interface, or of a list's first. Raise `SettingError` if it has none."""
+    interface = interface.partition(",")[0].strip()
+    if interface == "lo":
+        return "127.0.0.1"
+    try:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
+            packed = struct.pack("256s", interface_name(interface)[:15].encode())
+            return socket.inet_ntoa(fcntl.ioctl(any_socket.fileno(), ADDRESS_OF_INTERFACE, packed)[20:24])
+    except OSError:
+        there = ", ".join(name for _, name in socket.if_nameindex())
+        raise SettingError("interface", interface, f"has no IPv4 address here; there are {there}") from None
 
 
 def recv_exact(sock: socket.socket, into: memoryview) -> None:
@@ -122,6 +146,12 @@ def handshake(
         raise
 
 
+def connect(host: str, port: int, key: bytes, rank: int) -> Channel:
+    """Connect this rank to a server and return the channel. The server may take any time to answer."""
+    sock = socket.create_connection((host, port), timeout=START_SECONDS)
+    return handshake(sock, key, rank, server=False, seconds=None)[0]
+
+
 def start_thread(task: Callable[..., object], *arguments: Any) -> threading.Thread:
     """Start a thread that does not keep the process alive."""
     thread = threading.Thread(target=task, args=arguments, name=__name__, daemon=True)
@@ -185,9 +215,6 @@ class Channel:
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
         self._sending = threading.Lock()
-
-    def fileno(self) -> int:
-        return self.sock.fileno()
 
     def send(self, word: str, *values: Any) -> None:
         """Send a message of type `word`.

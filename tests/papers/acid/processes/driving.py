@@ -6,10 +6,12 @@ import itertools
 from collections.abc import Callable
 from typing import Any
 
+import torch
+
 from unlocked.gossip import topology
 from unlocked.gossip.schedule import communications_owed
-from unlocked.papers.acid.processes.coordinator import FINAL, Coordinator
-from unlocked.papers.acid.processes.state import State
+from unlocked.papers.acid.processes.coordinator import Coordinator
+from unlocked.papers.acid.processes.state import State, Tally
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.papers.acid.settings import ProcessRun
 from unlocked.papers.base import Measurement
@@ -36,28 +38,28 @@ def drive(training: ProcessTraining, at: int = 0, act: Callable[[], object] = li
 def advance_to(training: ProcessTraining, count: int) -> Coordinator:
     """Train until `count` gradients of the first span are done, and return the coordinator.
 
-    The workers continue in the background.
+    The workers finish the gradients that they were given.
     """
     for done, _ in enumerate(training.advance(0, 0), 1):
         if done == count:
             break
-    assert training.coordinator is not None
     return training.coordinator
 
 
 def finals(training: ProcessTraining) -> dict[int, State]:
     """Return the states that the remaining workers had when their gossip ended, keyed by worker."""
-    assert training.coordinator is not None
-    return training.coordinator.past.samples[FINAL].states
+    return training.progress.states
+
+
+def make_state(x: torch.Tensor, x_tilde: torch.Tensor) -> State:
+    """Return the state of a worker with these vectors before its first gradient."""
+    vectors = {"x": x, "x_tilde": x_tilde, "m": torch.zeros_like(x)}
+    return vectors | {"age": 0.0, "owed": 0, "buffers": {}, "tally": vars(Tally())}
 
 
 def pid_of(training: ProcessTraining, worker: int) -> int:
     """Return the process ID of a worker."""
-    assert training.coordinator is not None
-    process = training.coordinator.members[worker].process
-    assert process is not None
-    assert process.pid is not None
-    return process.pid
+    return training.coordinator.processes[worker].pid
 
 
 def check_accounts(training: ProcessTraining) -> dict[str, Any]:
@@ -67,7 +69,7 @@ def check_accounts(training: ProcessTraining) -> dict[str, Any]:
     averagings than it owed.
     """
     counts = training.counts()
-    tallies = training.tallies()
+    tallies = [*training.progress.tallies.values()]
     assert counts["gradients"] == sum(counts["gradients_per_worker"]) == training.total
     assert counts["gradients_per_worker"] == [tally.steps for tally in tallies]
     assert counts["deaths"] == []

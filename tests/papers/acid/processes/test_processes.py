@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import itertools
 import os
+import shutil
 import sys
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
 import psutil
 import pytest
 import torch
-from driving import Short, Started, advance_to, check_accounts, drive, finals, pid_of
+from driving import Short, Started, advance_to, check_accounts, drive, finals, make_state, pid_of
 
 from graphs import fits
+from unlocked import cli, revision
 from unlocked.gossip import topology
-from unlocked.papers.acid.processes.state import State, Tally
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.papers.acid.synchronous import AllReduceTraining
 from unlocked.store import record
@@ -56,9 +58,7 @@ def workers_left() -> list[int]:
 
 def alive(training: ProcessTraining) -> list[int]:
     """Return the IDs of the training's worker processes that are still running."""
-    assert training.coordinator is not None
-    processes = [member.process for member in training.coordinator.members.values()]
-    return [p.pid for p in processes if p is not None and p.pid is not None and p.is_alive()]
+    return [process.pid for process in training.coordinator.processes.values() if process.is_alive()]
 
 
 @pytest.mark.parametrize("method", ["acid", "baseline"])
@@ -74,12 +74,12 @@ def test_sums_are_conserved(short: Short, started: Started, method: str) -> None
     for worker in range(4):
         x = torch.randn(size, generator=draws)
         x_tilde = x + torch.randn(size, generator=draws) if method == "acid" else x
-        states[worker] = State(x, x_tilde, torch.zeros(size), 0.0, 0, {}, Tally())
-    training.past.states |= states
+        states[worker] = make_state(x, x_tilde)
+    training.progress.states |= states
     distance = drive(training)[-1].metrics["consensus_distance"]
     assert check_accounts(training)["communications"] > 100
     assert distance < 0.01 * size  # the workers have averaged
-    sums = [sum(s.x.double() + s.x_tilde.double() for s in own.values()) for own in (states, finals(training))]
+    sums = [sum(s["x"].double() + s["x_tilde"].double() for s in own.values()) for own in (states, finals(training))]
     assert (sums[1] - sums[0]).abs().max() < 2e-4
 
 
@@ -87,7 +87,7 @@ def test_the_final_average_is_evaluated(short: Short, started: Started) -> None:
     """The last evaluation is of the mean of the vectors that the workers had when their gossip ended."""
     training = started(short(80, {"method": "baseline"}))
     metrics = drive(training)[-1].metrics
-    vectors = torch.stack([state.x.double() for state in finals(training).values()])
+    vectors = torch.stack([state["x"].double() for state in finals(training).values()])
     spread = float((vectors - vectors.mean(0)).square().sum()) / 4
     assert metrics["consensus_distance"] == pytest.approx(spread, rel=1e-6)
     again = training.measures.evaluator.averaged(vectors.mean(0).float(), [{}])
@@ -106,7 +106,7 @@ def test_all_reduce_is_the_simulators(short: Short, started: Started, tiny_run: 
     for span in range(simulated.spans):
         for _ in simulated.advance(span, 0):
             pass
-    assert (finals(training)[2].x - simulated.x).abs().max() < 1e-4
+    assert (finals(training)[2]["x"] - simulated.x).abs().max() < 1e-4
     assert measured[-1].metrics["consensus_distance"] < 1e-9
 
 
@@ -115,7 +115,8 @@ def test_gradients_are_clipped(short: Short, started: Started) -> None:
     settings = {"optim.clip": 0.2, "optim.momentum": 0.0, "optim.weight_decay": 0.0, "evaluation.points": 1}
     training = started(short(20, {"workers": 2, "graph": "complete"} | settings))
     drive(training)
-    assert [float(state.m.norm()) for state in finals(training).values()] == pytest.approx([0.2, 0.2], rel=1e-3)
+    norms = [float(state["m"].norm()) for state in finals(training).values()]
+    assert norms == pytest.approx([0.2, 0.2], rel=1e-3)
 
 
 def test_batch_norm_statistics_come_along(short: Short, started: Started) -> None:
@@ -123,7 +124,7 @@ def test_batch_norm_statistics_come_along(short: Short, started: Started) -> Non
     model = {"model.name": "resnet18", "model.width": 0.0625, "batch_norm": "average"}
     training = started(short(8, model | {"workers": 2, "graph": "complete", "evaluation.points": 1}))
     drive(training)
-    one, two = (state.buffers for state in finals(training).values())
+    one, two = (state["buffers"] for state in finals(training).values())
     assert one.keys() == two.keys()
     assert any((one[name] != two[name]).any() for name in one if name.endswith("running_mean"))
 
@@ -160,7 +161,7 @@ def test_continued_runs_lose_nothing(short: Short, started: Started) -> None:
 
 
 def test_a_run_that_lacks_its_end_alone_gets_it(short: Short, started: Started) -> None:
-    """A run that was saved after its last gradient starts its workers again for the final average only."""
+    """A run that was saved after its last gradient is evaluated from its checkpoint."""
     first = started(short(40))
     second = started(short(40))
     for span in range(first.spans):
@@ -174,19 +175,47 @@ def test_a_run_that_lacks_its_end_alone_gets_it(short: Short, started: Started) 
     assert last.metrics["training_seconds"] == state["seconds"] > 0
 
 
+@pytest.mark.parametrize("method", ["acid", "allreduce"])
+def test_workers_halt_at_any_gradient_and_never_pass_an_evaluation(short: Short, started: Started, method: str) -> None:
+    training = started(short(120, {"method": method, "workers": 3, "clock.slow_workers": 1}))
+    for span in range(training.spans):
+        for count, _ in enumerate(training.advance(span, 0), training.bounds[span] + 1):
+            if count % 7 == 0:
+                steps = [state["tally"]["steps"] for state in training.state()["states"].values()]
+                assert count <= sum(steps) <= training.bounds[span + 1]
+                assert method == "acid" or len({*steps}) == 1
+        assert training.measure(span + 1).metrics["gradients_in_sample"] == training.bounds[span + 1]
+    check_accounts(training)
+
+
+def test_a_checkpoint_of_2627fdae_goes_on(results: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It was paused after 76 of 240 gradients. Its workers had done 128, and sent their states after about 80."""
+    monkeypatch.setattr(revision, "find_edits", dict)  # also in a checkout with edits
+    stored = Path(__file__).parents[3] / "stored/2627fdae/processes"
+    shutil.copytree(stored / "results", results)
+    (path,) = results.rglob("checkpoint-*.pt")
+    sample = torch.load(path)["training"]["samples"][0]
+    assert cli.main(["train", str(stored / "run.yaml"), "--results", str(results)]) == 0
+    made = record.load(path.parent.with_suffix(""))
+    counts = made.summary["counts"]
+    assert (made.summary["status"], made.summary["provenance"]["resumed"]) == ("completed", 1)
+    assert counts["gradients"] == sum(counts["staleness"]) == 240
+    assert counts["communications_one_sided"] == 0
+    assert made.series("training_seconds")["value"].tolist()[1] == pytest.approx(sample["seconds"])
+    assert made.series("average_train_loss")["value"].is_monotonic_decreasing
+
+
 def test_nobody_spins(short: Short, started: Started) -> None:
     """While training is paused, four workers and their threads use next to no CPU time."""
     training = started(short(4000))
-    coordinator = advance_to(training, 100)
-    coordinator.paused = True
-    coordinator.wait(coordinator.quiet)
+    advance_to(training, 100).halt()
     workers = [psutil.Process(pid_of(training, worker)) for worker in range(4)]
 
     def used() -> float:
         return sum(sum(worker.cpu_times()[:2]) for worker in workers)
 
     before = used()
-    assert not coordinator.closing.wait(1.0)
+    time.sleep(1.0)
     assert used() - before < 0.2
 
 
@@ -209,10 +238,11 @@ def test_nothing_is_left(short: Short, started: Started) -> None:
     assert listening(os.getpid()) == []
 
 
-def test_only_loopback_is_listened_on(short: Short, started: Started) -> None:
+@pytest.mark.parametrize("method", ["acid", "allreduce"])
+def test_only_loopback_is_listened_on(short: Short, started: Started, method: str) -> None:
     """With the default interface the processes of a run cannot be reached from other machines."""
-    training = started(short(4000))
-    advance_to(training, 400)
+    training = started(short(4000, {"method": method}))
+    advance_to(training, 40)
     assert set(listening(os.getpid(), *(pid_of(training, worker) for worker in range(4)))) == {"127.0.0.1"}
 
 

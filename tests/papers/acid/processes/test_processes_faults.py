@@ -13,10 +13,9 @@ from typing import Any
 import numpy as np
 import psutil
 import pytest
-from driving import Short, Started, advance_to, drive, finals, pid_of
+from driving import Short, Started, advance_to, drive, finals, make_state, pid_of
 
 from unlocked.errors import MachineError, SettingError
-from unlocked.papers.acid.processes.state import State, Tally
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.store import integrity, record
 from unlocked.training import loop
@@ -118,9 +117,8 @@ def test_the_lost_stay_lost(short: Short, started: Started) -> None:
     """A run that is continued after a loss uses the remaining workers and still counts the lost worker's gradients."""
     run = short(400)
     first = started(run)
-    coordinator = advance_to(first, 60)
+    advance_to(first, 60)
     hit(first, 1)()
-    coordinator.wait(lambda: bool(first.past.deaths))
     state = first.state()
     first.close()
     second = started(run)
@@ -130,14 +128,15 @@ def test_the_lost_stay_lost(short: Short, started: Started) -> None:
 
 
 def test_a_graph_without_an_edge_is_another_graph(short: Short, started: Started) -> None:
-    """Neighbours that cannot connect to each other end the run, unless one of them is already lost."""
-    training = started(short(400))
-    coordinator = advance_to(training, 60)
-    with coordinator.changed:
-        coordinator._met(0, [5])  # worker 5 is not connected, like one that was lost before
-        assert coordinator.apart is None
-        coordinator._met(1, [0])
-    with pytest.raises(MachineError, match=r"workers 0 and 1 have no connection: runtime\.interface"):
+    """Neighbours that cannot connect to each other end the run. Here, worker 0's address does not reach the others."""
+    training = started(short(400, {"workers": 2, "graph": "path", "runtime.timeout": 2}))
+    call = training.coordinator._call
+
+    def hide_worker_0(worker: int, word: str, *values: Any, **options: Any) -> None:
+        call(worker, word, *([values[0][1:]] if word == "meet" else values), **options)
+
+    training.coordinator._call = hide_worker_0
+    with pytest.raises(MachineError, match=r"workers 0 and 1 .*runtime\.interface"):
         drive(training)
 
 
@@ -163,15 +162,13 @@ def command(short: Short, results: Path, start_command: Any, config_file: Any) -
 
 @pytest.mark.long
 def test_a_killed_coordinator_leaves_nobody(command: Any) -> None:
-    """Every worker reports that the coordinator is gone and ends, and so does the process that forked the workers."""
+    """Every worker ends, and so does the process that forked them."""
     process, workers = command(100_000)()
     assert len(workers) == 4
     process.kill()
     _, left = psutil.wait_procs(workers, timeout=10)
     assert not left
-    errors = process.communicate(timeout=10)[1]
-    for worker in range(4):
-        assert f"worker {worker}: lost the connection to the coordinating process" in errors
+    process.communicate(timeout=10)
 
 
 @pytest.mark.long
@@ -205,7 +202,7 @@ def test_a_failing_worker_is_named(short: Short, started: Started) -> None:
     """A worker that fails while it is set up does not keep the others from training."""
     training = started(short(200))
     wrong = training.start[:-1]
-    training.past.states[0] = State(wrong, wrong, wrong, 0.0, 0, {}, Tally())
+    training.progress.states[0] = make_state(wrong, wrong)
     drive(training)
     assert "failed (RuntimeError" in check_survivors(training, 0)["reason"]
 

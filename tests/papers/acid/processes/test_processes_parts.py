@@ -7,7 +7,9 @@ import os
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,7 +17,9 @@ import torch
 from driving import Short, Started, check_accounts, drive
 
 from unlocked import launcher
-from unlocked.errors import SettingError
+from unlocked.errors import MachineError, SettingError
+from unlocked.gossip.distributed import wire
+from unlocked.papers.acid.processes import launch
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.store import integrity
 from unlocked.training import runner
@@ -52,6 +56,61 @@ def test_processes_must_be_as_many_as_workers(
         ProcessTraining(run, data_of(run))
     with pytest.raises(SettingError, match="computes in one process"):
         runner.train([tiny_run()], results)
+
+
+@pytest.fixture
+def store(monkeypatch: pytest.MonkeyPatch) -> torch.distributed.Store:
+    """Return the store of ranks that are threads of this process."""
+    shared = torch.distributed.HashStore()
+    monkeypatch.setattr(torch.distributed, "rendezvous", lambda *_, **__: iter([(shared, 0, 0)]))
+    monkeypatch.setattr(launch, "ignore_stops", lambda: None)
+    monkeypatch.setenv(wire.KEY, "secret")
+    return shared
+
+
+def test_ranks_come_for_each_run_until_they_are_dismissed(store: torch.distributed.Store) -> None:
+    """They do so also after a run that did without them, and if they first read the address of an earlier rank 0."""
+    with socket.create_server(("127.0.0.1", 0)) as closed:
+        store.set(launch.ADDRESS, f"127.0.0.1 {closed.getsockname()[1]}")
+    with ThreadPoolExecutor() as pool:
+        ranks = [pool.submit(launch.follow, launcher.ProcessRank(rank, 3), None) for rank in (1, 2)]
+        with launch.together(launcher.ProcessRank(0, 3), SimpleNamespace(interface="lo")):
+            for _ in range(2):
+                channels, processes = launch.start_workers([1], SimpleNamespace(method="acid"), None)
+                assert ({*channels}, processes) == ({1, 2}, {})
+                for channel in channels.values():
+                    channel.close()
+        assert [rank.result() for rank in ranks] == [None, None]
+    assert store.num_keys() == 1  # the address, and not the key
+
+
+@pytest.mark.usefixtures("store")
+def test_a_rank_with_another_key_is_turned_away(monkeypatch: pytest.MonkeyPatch) -> None:
+    reception = launch.Reception(2, "lo")
+    with reception.listener, ThreadPoolExecutor() as pool:
+        accepted = pool.submit(reception.accept)
+        monkeypatch.setenv(wire.KEY, "another")
+        with pytest.raises(MachineError, match=wire.KEY):
+            launch.follow(launcher.ProcessRank(1, 2), None)
+        channel = wire.connect(*reception.listener.getsockname(), reception.key, 1)
+        assert [*accepted.result()] == [1]
+        for end in (channel, accepted.result()[1]):
+            end.close()
+
+
+def test_a_missing_rank_0_is_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"RANK": "1", "WORLD_SIZE": "2", wire.KEY: "secret"}.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.delenv("MASTER_ADDR", raising=False)
+    with pytest.raises(MachineError, match="<no MASTER_ADDR>"):
+        launch.follow(launcher.ProcessRank(1, 2), None)
+    with socket.create_server(("127.0.0.1", 0)) as closed:
+        monkeypatch.setenv("MASTER_PORT", str(closed.getsockname()[1]))
+    monkeypatch.setenv("MASTER_ADDR", "127.0.0.1")
+    monkeypatch.setattr(launch, "START_SECONDS", 0.5)
+    with pytest.raises(MachineError, match=r"127\.0\.0\.1:") as caught:
+        launch.follow(launcher.ProcessRank(1, 2), None)
+    assert "\n" not in str(caught.value)
 
 
 @pytest.mark.long

@@ -1,10 +1,8 @@
 """Starts the workers of a process run, or connects those that torchrun or Slurm started.
 
-Without torchrun or Slurm, the coordinator starts all workers on this machine. It passes them the run and its data, and
-communicates with them through socket pairs, which need no port.
-
-With torchrun or srun, rank 0 is the coordinator and starts worker 0. All other ranks call `follow`: for one run after
-the other, they connect to the coordinator, authenticate with the user's key, and load the data themselves.
+Alone, the coordinator starts all workers on this machine. With torchrun or srun, it is rank 0 and starts worker 0. It
+publishes its address, and nothing else, in torch's key-value store, which everyone on the network can read and write.
+The other ranks `follow`: for each run they connect anew, prove that they know the user's key, and load the data.
 """
 
 from __future__ import annotations
@@ -15,129 +13,137 @@ import os
 import secrets
 import signal
 import socket
-from collections.abc import Callable, Iterable, Iterator
+import time
+from collections.abc import Collection, Iterable, Iterator
+from datetime import timedelta
 from multiprocessing.process import BaseProcess
 
-import torch
+import torch.distributed as dist
 
 from unlocked import _plugins
-from unlocked.errors import MachineError
-from unlocked.gossip.distributed import rendezvous
-from unlocked.gossip.distributed.rendezvous import START_SECONDS, Reception, farewell
-from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, Channel, shared_key
+from unlocked.errors import MachineError, one_line
+from unlocked.gossip.distributed import wire
+from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, START_SECONDS, Channel
 from unlocked.launcher import ProcessRank
-from unlocked.papers.acid.processes.state import State
-from unlocked.papers.acid.processes.synchronous import Synchronous
-from unlocked.papers.acid.processes.worker import Worker
-from unlocked.papers.acid.settings import Gossip, ProcessRun, ProcessRuntime
+from unlocked.papers.acid.processes.worker import Find, serve
+from unlocked.papers.acid.settings import ProcessRun, ProcessRuntime
 from unlocked.settings import inside
 from unlocked.vision.data import Dataset
 
-Line = tuple[int, Channel, BaseProcess | None]  # a worker's number, connection and process (None if not started here)
-Find = Callable[[str], tuple[ProcessRun, Dataset]]  # finds a run and its data by the run's id
-_reception: Reception | None = None  # rendezvous server, if this process is rank 0 of several
+ADDRESS = "unlocked/coordinator"  # key of rank 0's address in the store
+_reception: Reception | None = None  # if this process is rank 0 of several
 
 
 def ignore_stops() -> None:
-    """Ignore SIGTERM and SIGINT in a worker.
-
-    They are sent to all processes of a job. The coordinator reacts to them and saves a checkpoint with all workers.
-    """
+    """Ignore the signals that all processes of a job get. The coordinator needs its workers for a checkpoint."""
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
 
 
-def take_part(channel: Channel, find: Find) -> bool:
-    """Take part in one run of the coordinator as a worker, or wait while a run does not need this rank.
-
-    Returns False if there are no more runs.
-    """
-    word, *values = channel.receive()
-    if word in ("dismissed", "spared"):
-        return word == "spared"
-    name, key, store, start, number, past = values
-    run, data = find(name)
-    kind = Worker if isinstance(run, Gossip) else Synchronous
-    worker = kind(
-        channel, run, data, number, bytes.fromhex(key), store, torch.as_tensor(start), past and State.of(past)
-    )
-    worker.run_to_end()
-    return True
-
-
-def main(line: socket.socket, run: ProcessRun, data: Dataset, plugins: Iterable[str] = ()) -> None:
-    """Take part in one run. This is the main function of the processes that `start_local` starts."""
+def main(sock: socket.socket, run: ProcessRun, data: Dataset, plugins: Iterable[str]) -> None:
+    """Be a worker that `start_workers` has started."""
     ignore_stops()
     for plugin in plugins:
         _plugins.load_plugins(plugin)
-    take_part(Channel(line), lambda _: (run, data))
+    serve(Channel(sock), lambda _: (run, data))
 
 
-def start_local(run: ProcessRun, data: Dataset) -> tuple[Channel, BaseProcess]:
-    """Start a worker process on this machine and return a channel to it.
-
-    All workers are forked from one process that has already imported torch.
-    """
+def start_workers(
+    workers: Collection[int], run: ProcessRun, data: Dataset
+) -> tuple[dict[int, Channel], dict[int, BaseProcess]]:
+    """Return a channel to each of these workers and to all other ranks, and the processes that were started here."""
+    channels = {} if _reception is None else _reception.accept()
+    if _reception is not None and (missing := {*workers} - {0, *channels}):
+        raise MachineError(f"ranks {', '.join(map(str, sorted(missing)))} did not come within {START_SECONDS:g} s")
     context = multiprocessing.get_context("forkserver")
-    # Slow imports of `topology.chi` and of DistributedDataParallel: do them once, not in each worker.
-    context.set_forkserver_preload(
-        [__name__, "scipy.linalg", *(["torch._dynamo"] if run.method == "allreduce" else [])]
-    )
+    slow_imports = ["scipy.linalg", "torch._dynamo"] if run.method == "allreduce" else ["scipy.linalg"]
+    context.set_forkserver_preload([__name__, *slow_imports])
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # idle threads must not spin, because workers share cores
-    here, there = socket.socketpair()
-    process = context.Process(target=main, args=(there, run, data, [*_plugins.LOADED.values()]), daemon=True)
-    process.start()
-    there.close()
-    return Channel(here), process
+    processes: dict[int, BaseProcess] = {}
+    for worker in sorted({*workers} - {*channels}):
+        here, there = socket.socketpair()
+        channels[worker] = Channel(here)
+        with there:
+            arguments = there, run, data, [*_plugins.LOADED.values()]
+            processes[worker] = context.Process(target=main, args=arguments, daemon=True)
+            processes[worker].start()
+    return channels, processes
 
 
-def key() -> bytes:
-    """Return the key with which the processes of a run authenticate.
-
-    If all workers are started here, it is a new random key for this run; otherwise it is the user's key.
-    """
+def choose_key() -> bytes:
+    """Return the key with which workers authenticate: the user's, or a random one if all are started here."""
     return secrets.token_bytes(32) if _reception is None else _reception.key
 
 
-def lines(numbers: Iterable[int], run: ProcessRun, data: Dataset) -> Iterator[Line]:
-    """Start the workers with these numbers, or wait for those of other ranks, and yield a connection to each.
-
-    Raises `MachineError` if a rank does not connect in time.
-    """
-    wanted = set(numbers)
-    for number in sorted(wanted if _reception is None else wanted & {0}):
-        yield number, *start_local(run, data)
-        wanted.remove(number)
-    for rank, channel in _reception.arrivals(wanted) if _reception is not None else ():
-        yield rank, channel, None
-        wanted.remove(rank)
-    if missing := sorted(wanted):
-        raise MachineError(f"ranks {', '.join(map(str, missing))} did not come within {START_SECONDS} s")
-
-
-def follow(where: ProcessRank, find: Find) -> None:
-    """Take part in the coordinator's runs until there are no more. Called by every rank except rank 0."""
-    ignore_stops()
-    own = shared_key()
-    host, port, channel = rendezvous.find(own, where.rank)
+@contextlib.contextmanager
+def open_store() -> Iterator[dist.Store]:
+    """Yield the store that all ranks share. Raise `MachineError` if it, or rank 0, cannot be reached."""
     try:
-        while take_part(channel, find):
-            channel = rendezvous.connect(host, port, own, where.rank)
-    except CONNECTION_ERRORS as error:
-        raise rendezvous.lost(where.rank, host, error) from None
+        yield next(dist.rendezvous("env://", timeout=timedelta(seconds=START_SECONDS)))[0]
+    except (dist.DistError, ValueError) as error:
+        place = ":".join(os.environ.get(name, f"<no {name}>") for name in ("MASTER_ADDR", "MASTER_PORT"))
+        right = "torchrun and srun set both; if rank 0 has ended, it says why"
+        raise MachineError(f"no rank 0 at {place} ({str(error).partition(chr(10))[0]}): {right}") from None
+
+
+class Reception:
+    """Rank 0's server, to which the other of `size` ranks connect."""
+
+    def __init__(self, size: int, interface: str) -> None:
+        with open_store() as store:
+            self._store = store  # under srun, it lives in this process
+        self._size = size
+        self.has_met = False  # whether any rank has connected yet
+        with inside("runtime"):
+            self.listener = socket.create_server((wire.interface_address(interface), 0), backlog=size)
+        self.key = wire.shared_key()
+        store.set(ADDRESS, "{} {}".format(*self.listener.getsockname()))
+
+    def accept(self, seconds: float = START_SECONDS) -> dict[int, Channel]:
+        """Return a channel to each other rank that connects within `seconds`."""
+        channels: dict[int, Channel] = {}
+        deadline = time.monotonic() + seconds
+        while len(channels) < self._size - 1 and (left := deadline - time.monotonic()) > 0:
+            self.listener.settimeout(left)
+            with contextlib.suppress(*CONNECTION_ERRORS, ValueError):
+                channel, (rank,) = wire.handshake(self.listener.accept()[0], self.key, server=True)
+                channels[rank] = channel
+                self.has_met = True
+        return channels
 
 
 @contextlib.contextmanager
 def together(where: ProcessRank, runtime: ProcessRuntime) -> Iterator[None]:
-    """Accept connections of the other ranks while rank 0 trains its runs in this context, then dismiss them."""
+    """Let the other ranks take part in the runs that rank 0 trains in this context, then dismiss them."""
     global _reception
-    with inside("runtime"):
-        _reception = Reception(where.size, runtime.interface)
+    _reception = reception = Reception(where.size, runtime.interface)
     try:
         yield
     finally:
-        # ranks reconnect soon after a run; if none has ever connected, they may still be starting
-        for _, channel in _reception.arrivals(seconds=10.0 if _reception.met else START_SECONDS):
-            farewell(channel, "dismissed", "")
-        _reception.close()
         _reception = None
+        with reception.listener:  # ranks reconnect soon after a run; before the first, they may still be starting
+            for channel in reception.accept(10.0 if reception.has_met else START_SECONDS).values():
+                with contextlib.suppress(*CONNECTION_ERRORS), channel.sock:
+                    channel.send("dismissed")
+
+
+def follow(where: ProcessRank, find: Find) -> None:
+    """Take part in the runs of rank 0 until there are no more. Called by all other ranks."""
+    key = wire.shared_key()
+    deadline = time.monotonic() + START_SECONDS
+    with open_store() as store:
+        while True:
+            host, port = store.get(ADDRESS).decode().split()
+            try:
+                channel = wire.connect(host, int(port), key, where.rank)
+            except CONNECTION_ERRORS as error:
+                if isinstance(error, ConnectionRefusedError) and time.monotonic() < deadline:
+                    time.sleep(0.1)  # after torchrun has restarted all ranks, the address may be the last rank 0's
+                    continue
+                right = f"runtime.interface must connect all machines, and all must have one {KEY} or home"
+                lost = f"rank {where.rank} lost the coordinator at {host} ({one_line(error)})"
+                raise MachineError(f"{lost}; {right}") from None
+            deadline = 0.0
+            ignore_stops()
+            if not serve(channel, find):
+                return

@@ -1,14 +1,13 @@
-"""The state and the statistics of a worker, and the checkpoint of a process run."""
+"""The statistics of a worker, and the checkpoint of a process run."""
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-import torch
-from torch import Tensor
+# A worker between two gradients, on the CPU: `x`, `x_tilde`, `m` and `age` as `Vectors.copies` returns them, the
+# averagings that it has `owed`, its model's `buffers`, and its `tally` as a dictionary.
+State = dict[str, Any]
 
 
 @dataclass
@@ -18,7 +17,7 @@ class Tally:
     steps: int = 0  # gradients done
     loss_sum: float = 0.0  # over all its gradients
     gradient_seconds: float = 0.0  # from the end of one gradient to the end of the next, including waiting
-    idle_seconds: float = 0.0  # spent waiting for granted gradients or for pending averagings
+    idle_seconds: float = 0.0  # spent waiting for the coordinator or for pending averagings
     averagings: int = 0
     transfer_seconds: float = 0.0  # from requesting an averaging to its completion
     useful_cpu_seconds: float = 0.0  # of gossip: transfers and updates
@@ -32,73 +31,19 @@ class Tally:
     in_vain: int = 0  # averagings cancelled because the peer was lost
 
 
-def count(histogram: list[int], value: int) -> None:
-    """Count one more occurrence of `value`; the histogram grows if necessary."""
-    histogram += [0] * (value + 1 - len(histogram))
-    histogram[value] += 1
-
-
-@dataclass(frozen=True)
-class State:
-    """A worker's state. If it was taken between two gradients, the worker can continue from it."""
-
-    x: Tensor  # parameters (d,) after the last event; all tensors are on the CPU
-    x_tilde: Tensor  # auxiliary variable (d,); without momentum the same as x
-    m: Tensor  # SGD buffer (d,)
-    age: float  # time since the last event in mean gradient durations, for which x and x_tilde are not mixed yet
-    owed: int  # averagings that the worker still has to start
-    buffers: dict[str, Tensor]  # BatchNorm statistics
-    tally: Tally
-
-    @classmethod
-    def of(cls, plain: Mapping[str, Any]) -> State:
-        """Create a state from plain values and arrays or tensors."""
-        vectors = {name: torch.as_tensor(plain[name]) for name in ("x", "x_tilde", "m")}
-        buffers = {name: torch.as_tensor(value) for name, value in plain["buffers"].items()}
-        return cls(**{**plain, **vectors, "buffers": buffers, "tally": Tally(**plain["tally"])})
-
-
 @dataclass
-class Sample:
-    """The states of all workers at about the same moment."""
+class Progress:
+    """How far a run has come. While its workers halt, this is its checkpoint."""
 
-    seconds: float  # of training until then
-    states: dict[int, State] = field(default_factory=dict)  # keyed by worker
+    states: dict[int, State | None]  # of the workers that are not lost, at their last halt; None before the first
+    tallies: dict[int, Tally]  # of all workers, as last reported
+    deaths: list[dict[str, Any]] = field(default_factory=list)  # `worker`, `reason`, `seconds` of training until then
+    seconds: float = 0.0  # of training, until the last halt
+    measured: dict[str, float] = field(default_factory=lambda: {"loss_sum": 0.0, "steps": 0})  # at the last evaluation
+    # Only from checkpoints whose workers ran ahead of the evaluations: `seconds` and `states` at the end of a span.
+    samples: dict[int, dict[str, Any]] = field(default_factory=dict)
 
-
-@dataclass(frozen=True)
-class Death:
-    """A worker that was lost."""
-
-    worker: int
-    reason: str
-    seconds: float  # of training until then
-
-
-@dataclass
-class Checkpoint:
-    """The state of a run between gradients."""
-
-    states: dict[int, State | None]  # of all workers that are not lost; None: start from the beginning
-    tallies: dict[int, Tally]  # of all workers including lost ones, as last reported
-    samples: dict[int, Sample] = field(default_factory=dict)  # samples that are not evaluated yet, by number
-    deaths: list[Death] = field(default_factory=list)
-    seconds: float = 0.0  # of training
-
-    def plain(self) -> dict[str, Any]:
-        """Return a copy that consists of tensors and plain values."""
-        return dataclasses.asdict(self)
-
-    @classmethod
-    def of(cls, plain: Mapping[str, Any]) -> Checkpoint:
-        """Create a checkpoint from a result of `plain`."""
-        return cls(
-            {worker: state and State.of(state) for worker, state in plain["states"].items()},
-            {worker: Tally(**tally) for worker, tally in plain["tallies"].items()},
-            {
-                number: Sample(sample["seconds"], {w: State.of(s) for w, s in sample["states"].items()})
-                for number, sample in plain["samples"].items()
-            },
-            [Death(**death) for death in plain["deaths"]],
-            plain["seconds"],
-        )
+    @property
+    def gradients(self) -> int:
+        """The number of gradients of all workers, including lost ones."""
+        return sum(tally.steps for tally in self.tallies.values())
