@@ -314,7 +314,9 @@ def listing(sources: Sources, to: dict[str, str]) -> str:
 def upload(sources: Sources) -> list[str]:
     """Upload runs, summary, views and reports; returns the addresses of the last two, none without server or key."""
     if not logger.is_reachable():
+        sync.require_arrival(sources)
         return []
+    sync.create_missing_runs(sources)
     import wandb
 
     to = destination(sources)
@@ -327,6 +329,7 @@ def upload(sources: Sources) -> list[str]:
     summary_run.send(sources, to)
     reports = [in_place(definition, to).save() for definition in definitions(sources, to).values()]
     saved = [*(renewed(view).save() for view in views(sources, to)), *reports]
+    sync.require_arrival(sources)
     return [_address(one.url, to, wandb.setup().settings.app_url) for one in saved]
 
 
