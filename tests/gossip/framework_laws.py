@@ -12,7 +12,7 @@ import torch
 from torch import nn
 from torch.utils import data
 
-from unlocked.gossip.frameworks._worker import take_over_launch
+from unlocked.gossip.frameworks.worker import take_over_launch
 
 SAMPLES = [{"x": torch.tensor([float(k)])} for k in range(16)]
 

@@ -14,6 +14,6 @@ Only `AsyncGossip` (in `async_gossip`) uses:
 - `server` and `client`: the service that tracks the workers, and a worker's connection to it.
 - `means` and `reduction`: the service's and a worker's part in a mean over workers.
 - `buffers`: the tensors of a model that are not trained.
-- `parameters`: the synchronisation of a model with its worker's vectors.
+- `parameters` and `edits`: the synchronisation of a model with its worker's vectors, also after loads.
 - `steps`: the detection of the optimiser's steps.
 """

@@ -31,9 +31,9 @@ from torch.nn.parameter import is_lazy
 from unlocked.errors import SettingError, choose
 from unlocked.gossip.compression import bits_of
 from unlocked.gossip.distributed import buffers, start
-from unlocked.gossip.distributed._edits import total_norm
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
+from unlocked.gossip.distributed.edits import total_norm
 from unlocked.gossip.distributed.parameters import ModelVectors, as_real, layout_of, list_trained
 from unlocked.gossip.distributed.steps import Steps, unwrap_model
 from unlocked.gossip.distributed.wire import interface_address, join_threads

@@ -2,7 +2,7 @@
 
 The model has its own copy of the parameters, and `read` contains the values that it last received from x. Its steps and
 edits since then are added to x and x_tilde; only steps pass through an outer optimiser. Loaded weights replace x and
-x_tilde. `_edits` tells the three apart.
+x_tilde. `edits` tells the three apart.
 
 The vectors have the widest dtype of the parameters; a complex number is two entries. A parameter of a narrower dtype
 receives rounded values. `read` contains these, so what the rounding leaves out stays in x.
@@ -25,7 +25,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
-from unlocked.gossip.distributed._edits import Change, Edits
+from unlocked.gossip.distributed.edits import Change, Edits
 from unlocked.gossip.distributed.vectors import Vectors, copy
 from unlocked.gossip.momentum import Constants, average_, descend_
 
@@ -354,12 +354,6 @@ class ModelVectors(Vectors):
             torch._foreach_sub_(given, values)
             self._descend(x, x_tilde, read)
             torch._foreach_copy_(values, given)
-
-    def model_delta(self) -> Tensor:
-        """Return the model's change since it last received x. It is not yet added to x."""
-        now = torch.empty_like(self.read)
-        copy_all(self.pieces(now), self.list_values(), self._alike)
-        return now - self.read
 
     def advance(self, ahead: Tensor) -> None:
         """Add a change that `preview` returned to the model, which has received x. The next `step` adds it to x."""

@@ -17,8 +17,8 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.optim.optimizer import register_optimizer_step_pre_hook
 
 from unlocked.errors import SettingError
-from unlocked.gossip.distributed._edits import hook_loads
 from unlocked.gossip.distributed.averaging import LOG, Averaging
+from unlocked.gossip.distributed.edits import hook_loads
 from unlocked.gossip.distributed.parameters import ModelVectors, Watch, list_optimised
 
 PARALLEL = "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"

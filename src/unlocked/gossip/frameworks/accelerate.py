@@ -12,8 +12,8 @@ from torch import nn
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.async_gossip import AsyncGossip
-from unlocked.gossip.frameworks._sharding import shard_loader
-from unlocked.gossip.frameworks._worker import STATE_FILE, start_gossip, take_over_launch
+from unlocked.gossip.frameworks.sharding import shard_loader
+from unlocked.gossip.frameworks.worker import STATE_FILE, start_gossip, take_over_launch
 
 
 class GossipAccelerator(Accelerator):

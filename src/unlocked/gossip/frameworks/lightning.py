@@ -16,7 +16,7 @@ from lightning.pytorch.utilities.data import _update_dataloader
 from torch.utils.data import DataLoader, DistributedSampler
 
 from unlocked.errors import SettingError
-from unlocked.gossip.frameworks._worker import Callback, start_gossip
+from unlocked.gossip.frameworks.worker import Callback, start_gossip
 
 
 class GossipCallback(Callback, lightning.Callback):

@@ -14,8 +14,8 @@ from transformers import Trainer, TrainerCallback, TrainerState, TrainingArgumen
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.averaging import LOG
-from unlocked.gossip.frameworks._sharding import shard_loader
-from unlocked.gossip.frameworks._worker import STATE_FILE, Callback, start_gossip
+from unlocked.gossip.frameworks.sharding import shard_loader
+from unlocked.gossip.frameworks.worker import STATE_FILE, Callback, start_gossip
 
 
 def _state_path(args: TrainingArguments, state: TrainerState) -> Path:

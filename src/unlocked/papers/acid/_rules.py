@@ -14,8 +14,8 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked import optim, registry
 from unlocked.gossip import rules, topology
-from unlocked.gossip._options import parse_options
 from unlocked.gossip.momentum import Constants
+from unlocked.gossip.options import parse_options
 from unlocked.gossip.simulator import Engine
 from unlocked.gossip.workers import GradientSource
 from unlocked.papers.acid.settings import Baseline

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from unlocked.gossip import rules, topology
-from unlocked.gossip._options import parse_options
 from unlocked.gossip.clock import Clock, Slowdown
 from unlocked.gossip.momentum import DYNAMICS
+from unlocked.gossip.options import parse_options
 from unlocked.gossip.schedule import PAIRINGS
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (

@@ -21,7 +21,7 @@ from torch.utils.data import SequentialSampler, get_worker_info
 from unlocked import seeding
 from unlocked._utils.generators import GlobalGenerators
 from unlocked.errors import SettingError
-from unlocked.gossip.frameworks._worker import take_over_launch
+from unlocked.gossip.frameworks.worker import take_over_launch
 
 _LOADERS = itertools.count()
 _PATIENCE = timedelta(minutes=30)  # as for torch's own process groups
