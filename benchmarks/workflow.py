@@ -34,8 +34,8 @@ def ask_for_trivial_jobs(count: int) -> list[str]:
     """Return Snakemake's arguments for `count` runs in which four workers average for a moment."""
     grid = "study: averaging, method: baseline, workers: 4, quadratic.horizon: 20, evaluation.points: 4"
     grid += f", rate: {[1 + k / 100 for k in range(SIDE)]}, seed: {list(range(math.ceil(count / SIDE)))}"
-    changes = [f"acid.items.pure_gossip.needs=[{{grid: {{{grid}}}}}]"]
-    return ["acid_pure_gossip", "--config", f"set={json.dumps(changes)}"]
+    changes = [f"acid.items.gap_to_allreduce.needs=[{{grid: {{{grid}}}}}]"]
+    return ["acid_gap_to_allreduce", "--config", f"set={json.dumps(changes)}"]
 
 
 def measure(checkout: Path, cores: int, arguments: list[str]) -> dict[str, float]:

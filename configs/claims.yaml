@@ -263,7 +263,7 @@ A5:
       unit: ratio
       statistic: ratio
       arguments: { measure: time_to_loss, of: { method: allreduce }, to: { method: baseline } }
-      runs: { clock.law: gamma, clock.slow_workers: 0, seed: "${scale.seeds}" } # those of acid_stragglers
+      runs: { clock.law: gamma, clock.slow_workers: 0, seed: "${scale.seeds}" }
       above: 1.0
     time:
       limit: true

@@ -33,7 +33,13 @@ from unlocked.tracking import logger
 
 SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4"]
 END = {"__typename": "PageInfo", "endCursor": None, "hasNextPage": False}  # the last page of a list on W&B's server
-BUILT = ("acid_figure_1", "acid_table_4", "forward_gradient_width", "forward_gradient_noise", "claims_effects")
+BUILT = (
+    "acid_figure_1",
+    "acid_table_4",
+    "forward_gradient_learning_rate",
+    "forward_gradient_auxiliary_width",
+    "claims_effects",
+)
 
 
 def fake_record(run: Run, results: Path, metrics: list[str]) -> None:

@@ -210,19 +210,6 @@ agreement:
   build: unlocked.papers.acid.items.paper_figures.agreement
   panels: { final: [test_accuracy] }
   cells_of: [table_4, table_5]
-doubled_rate:
-  kind: figure
-  over_time: true
-  title: training loss and consensus distance at twice the communication rate
-  caption: >
-    Training loss of the workers (mean over their mini-batches) and consensus distance on a ring of
-    ${scale.acid.largest} workers, for the asynchronous baseline at one and at two communications per gradient and for
-    A²CiD² at one. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.acid.items.figures.doubled_rate
-  panels: { over_epochs: [train_loss, consensus_distance] }
-  needs:
-    - grid: { method: baseline, graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
-    - grid: { method: acid, graph: ring, workers: "${scale.acid.largest}", rate: 1.0 }
 narrow_ring:
   kind: figure
   over_time: true
@@ -234,7 +221,7 @@ narrow_ring:
     The experiments are these three and the baseline with twice the communication. Gossip has the released code's
     dynamics, initialisation and fixed number of averagings. Unlike there, a gradient does not see the averagings since
     its worker's last step. All-reduce starts from a single initialisation.
-  build: unlocked.papers.acid.items.figures._draw_narrow_ring
+  build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy] }
   on_request: true
   seeds: 1
@@ -264,7 +251,7 @@ small_images:
     Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
     in the legend. Lines show the mean over seeds, bands the range; a line without a band has one seed. Only the pixels
     and the width differ from the scale's recipe. This setup was chosen after a first look at its results with one seed.
-  build: unlocked.papers.acid.items.figures._draw_narrow_ring
+  build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
   on_request: true
   seeds: 3
@@ -289,266 +276,12 @@ stored_gradients:
     Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
     in the legend. Lines show the mean over seeds, bands the range. A gradient of A²CiD² sees its worker's averagings,
     but not the mixing of its own step. The baseline does not mix.
-  build: unlocked.papers.acid.items.figures._draw_narrow_ring
+  build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
   on_request: true
   needs:
     - grid: &unmixed { method: baseline, graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
     - grid: { <<: *unmixed, method: acid, rate: 1.0, gradient_read: stored }
-graphs:
-  kind: figure
-  title: communication graphs and their constants
-  caption: >
-    Graphs of 16 workers at one communication per gradient. χ₁ is the inverse algebraic connectivity, χ₂ half the
-    largest effective resistance of an edge. To reach consensus, the asynchronous baseline needs a time of order χ₁,
-    A²CiD² one of order √(χ₁χ₂).
-  build: unlocked.papers.acid.items.figures.graphs
-complete_graph:
-  kind: figure
-  over_time: true
-  title: the complete graph against all-reduce
-  caption: >
-    Training loss of the workers for the asynchronous baseline on the complete graph (one communication per gradient)
-    and for all-reduce, for growing numbers of workers n. The total number of gradients is the same for every
-    n. Lines show the mean over seeds, bands the range.
-  build: unlocked.papers.acid.items.figures.complete_graph
-  panels: { over_epochs: [train_loss] }
-  needs:
-    - grid: { method: allreduce, workers: "${scale.acid.workers}" }
-    - grid: { method: baseline, graph: complete, workers: "${scale.acid.workers}" }
-ring_curves:
-  kind: figure
-  over_time: true
-  title: training loss and consensus distance on the ring
-  caption: >
-    (a) Training loss of the workers with and without A²CiD² for growing numbers of workers n, at one communication per
-    gradient. (b) Consensus distance for n = ${scale.acid.largest} at one and two communications per gradient. Lines
-    show the mean over seeds, bands in (b) the range. Runs that diverged are left out; the legend gives their number.
-  build: unlocked.papers.acid.items.figures.ring_curves
-  panels: { over_epochs: [train_loss, consensus_distance] }
-  needs:
-    - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.workers}", rate: 1.0 }
-    - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
-larger_setting:
-  kind: figure
-  over_time: true
-  title: training curves of the larger setting on the ring, against epochs and time
-  caption: >
-    Training loss of the workers and test accuracy of the averaged model at one communication per gradient. Gradient
-    durations follow a gamma distribution, and messages take time (the table of run statistics in the larger setting has
-    the values); all-reduce runs on a ring; gossip pairs workers first come, first served. Lines show the
-    mean over seeds, bands the range.
-  build: unlocked.papers.acid.items.figures.larger_setting
-  panels: { over_epochs: [train_loss, test_accuracy], over_log_time: [train_loss, test_accuracy] }
-  needs:
-    - grid: *cluster
-    - grid: *pairs
-time_scales:
-  kind: table
-  title: time scales of averaging
-  caption: >
-    Time scale on which the consensus distance of the workers' expected parameters decays if workers only average, at
-    one communication per gradient.
-  build: unlocked.papers.acid.items.tables.time_scales
-graph_constants:
-  kind: table
-  title: constants of the graphs
-  caption: >
-    χ₁ and χ₂ of each graph at one communication per gradient, the time scale √(χ₁χ₂) of A²CiD², and the exponents with
-    which χ₁ and √(χ₁χ₂) grow with the number of workers. Of random graphs, one is drawn for each number of workers.
-  build: unlocked.papers.acid.items.tables.graph_constants
-training_time:
-  kind: table
-  title: computed and measured training time
-  caption: >
-    Minutes are computed for 300 epochs of CIFAR-10 in batches of 128 (117 000 gradients) with ResNet-18 in float32.
-    Time model: a gradient takes 0.1 s on average, with the spread that the row names (gamma distribution); links have a
-    latency of 50 µs and a bandwidth of 1.25 GB/s. All-reduce runs on a ring after every step. Overlapped: the
-    all-reduce already runs during the slowest worker's backward pass (two thirds of a gradient's time), in the best
-    case, in which all of it can overlap. Asynchronous workers never wait and communicate while they compute. Lost at a
-    barrier: the share of its time that a worker on the ring would lose if it waited for one averaging per gradient, as
-    in the released code, whose asynchronous workers are slower by that much. Means over the scale's seeds. Seconds are
-    measured with real processes: ${scale.acid.engine_workers} workers on the ring, the scale's own data and network,
-    ${scale.acid.engine_epochs} epochs. Every gradient is stretched by a factor of ${scale.acid.engine_stretch} (by
-    sleeping), because workers without a core of their own would compete. Measured times depend on the machine and on
-    what else ran there.
-  build: unlocked.papers.acid.items.tables.training_time
-  panels: { final: [training_seconds] }
-  needs:
-    - grid: &machine
-        engine: processes
-        method: allreduce
-        workers: "${scale.acid.engine_workers}"
-        optim.epochs: "${scale.acid.engine_epochs}"
-        clock.slow_workers: "${scale.acid.engine_workers}"
-        clock.slow_factor: "${scale.acid.engine_stretch}"
-    - grid: &gossiping { <<: *machine, method: [baseline, acid], graph: ring, rate: 1.0 }
-larger_setting_statistics:
-  kind: table
-  title: run statistics in the larger setting on the ring
-  caption: >
-    Simulated training time (virtual minutes), gradients of the slowest and of the fastest worker, and number of
-    averagings.
-  build: unlocked.papers.acid.items.tables.larger_setting_statistics
-  panels: { final: [virtual_seconds] }
-  needs:
-    - grid: { <<: *cluster, workers: "${scale.acid.large.most_workers}" }
-    - grid: { <<: *pairs, workers: "${scale.acid.large.most_workers}" }
-networks:
-  kind: table
-  title: accuracy and loss on the ring, by network
-  caption: >
-    Test accuracy and loss of the average of all ${scale.acid.largest} workers on the ring, for a multilayer perceptron,
-    a convolutional net without and with gradients clipped to norm 1 (clipping as in the released code), and a ResNet-18
-    with BatchNorm.
-  build: unlocked.papers.acid.items.tables.networks_on_the_ring
-  panels: { final: [test_accuracy, test_loss] }
-  needs:
-    - grid: { method: allreduce, workers: "${scale.acid.largest}" }
-      regimes: &regimes [mlp, conv, conv_clipped, batch_norm]
-    - grid: { method: baseline, graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
-      regimes: *regimes
-    - grid: { method: acid, graph: ring, workers: "${scale.acid.largest}", rate: 1.0 }
-      regimes: *regimes
-conditions:
-  kind: table
-  title: effect of A²CiD² by SGD momentum and data
-  caption: >
-    Consensus distance on a ring of ${scale.acid.largest} workers, relative to the asynchronous baseline at one
-    communication per gradient: of the baseline at two, and of A²CiD² at one (dynamics as the paper defines them, and as
-    in the released code). Also the test accuracy of single workers.
-  build: unlocked.papers.acid.items.tables.conditions
-  panels: { over_epochs: [consensus_distance], final: [worker_test_accuracy_mean] }
-  needs:
-    - grid: &conditions
-        method: baseline
-        rate: [1.0, 2.0]
-        graph: ring
-        workers: "${scale.acid.largest}"
-        data.partition: "${scale.acid.partitions}"
-        init: common # keeps `as_released` from the baseline, as `dynamics` does from A²CiD²
-    - grid: { <<: *conditions, method: acid, rate: 1.0, dynamics: [exact, released] }
-    - grid: { <<: *conditions, optim.momentum: 0.0, optim.lr: "${scale.acid.plain_lr}" }
-    - grid: { <<: *conditions, method: acid, rate: 1.0, dynamics: [exact, released], optim.momentum: 0.0, optim.lr: "${scale.acid.plain_lr}" }
-length:
-  kind: figure
-  title: accuracy gained with A²CiD², by length of the training
-  caption: >
-    Test accuracy with A²CiD² minus that of the asynchronous baseline with the same seed and learning rate, against the
-    number of gradients per worker: (a) of the average of all workers, (b) of single workers. Ring, one communication
-    per gradient, images partitioned by label with a Dirichlet(0.3) distribution. Gradient times follow a gamma
-    distribution; with a coefficient of variation of 1, it is exponential. Points show the mean over seeds, bars the
-    standard deviation; crosses: some of the runs diverged.
-  build: unlocked.papers.acid.items.comparisons.length
-  panels: { final: [test_accuracy, worker_test_accuracy_mean] }
-  needs:
-    - grid:
-        method: [baseline, acid]
-        graph: ring
-        workers: "${scale.acid.strength_workers}"
-        rate: 1.0
-        data.partition: dirichlet
-        clock.law: gamma
-        clock.variation: [0.1, 1.0]
-      regimes: [mlp]
-quadratic:
-  kind: table
-  title: consensus distance on a quadratic problem
-  caption: >
-    Consensus distance over the second half of a run of ${scale.acid.horizon} gradient times, relative to the
-    asynchronous baseline at one communication per gradient with the same seed; below 1 is better. 64 workers on a ring
-    minimise quadratic functions in 50 dimensions (curvatures from 0.1 to 1); gradients have noise with a standard
-    deviation of 1 per coordinate. Heterogeneous: every worker has an optimum of its own.
-  build: unlocked.papers.acid.items.tables.quadratic
-  panels: { over_time: [consensus_distance] }
-  needs:
-    - grid: &noisy
-        study: quadratic
-        method: baseline
-        rate: [1.0, 2.0]
-        graph: ring
-        workers: 64
-        quadratic.heterogeneous: [false, true]
-        quadratic.horizon: "${scale.acid.horizon}"
-        optim.lr: 0.005
-        optim.momentum: 0.9
-    - grid: { <<: *noisy, optim.lr: 0.05, optim.momentum: 0.0 }
-    - grid: { <<: *noisy, method: acid, rate: 1.0, dynamics: [exact, released] }
-    - grid: { <<: *noisy, method: acid, rate: 1.0, dynamics: [exact, released], optim.lr: 0.05, optim.momentum: 0.0 }
-equivalent_rate:
-  kind: figure
-  title: equivalent communication rate of A²CiD²
-  caption: >
-    Ring. (a) Consensus distance (mean over the training) of the asynchronous baseline against its communication rate,
-    and of A²CiD² at rate 1 (dotted). (b) The rate at which the baseline would have the same consensus distance as
-    A²CiD² at rate 1, found by interpolation, or by extrapolation beyond the highest rate that was run. The paper claims
-    2.
-  build: unlocked.papers.acid.items.figures.equivalent_rate
-  panels: { over_epochs: [consensus_distance] }
-  needs:
-    - grid: { method: baseline, graph: ring, workers: "${scale.acid.workers}", rate: "${scale.acid.rates}" }
-    - grid: { method: acid, graph: ring, workers: "${scale.acid.workers}", rate: 1.0 }
-pure_gossip:
-  kind: figure
-  title: gossip without gradients
-  caption: >
-    Rate at which the consensus distance decays if 64 workers start from independent vectors and only average, with one
-    communication per unit of time. Dots are measured (mean over seeds; bars: standard deviation), ticks are the
-    theoretical rates, 1/χ₁ for the asynchronous baseline and 1/√(χ₁χ₂) for A²CiD². The theory describes expected
-    vectors; for random graphs, it is computed for the first graph. On dense graphs, the randomness of single averagings
-    dominates: one averaging removes half of the squared difference between two workers, so on the complete graph the
-    baseline's consensus distance decays at the rate n/(2(n−1)) on average.
-  build: unlocked.papers.acid.items.figures.pure_gossip
-  panels: { over_time: [consensus_distance] }
-  needs:
-    - grid: &averaging
-        study: averaging
-        method: [baseline, acid]
-        graph: ring
-        workers: 64
-        quadratic.horizon: "${scale.acid.horizon}"
-        evaluation.points: 100
-    - grid: { <<: *averaging, graph: torus, quadratic.horizon: 100 }
-    - grid: { <<: *averaging, graph: [complete, exponential, hypercube, star, erdos_renyi], quadratic.horizon: 60 }
-exponents:
-  kind: figure
-  title: time scales against the number of workers
-  caption: >
-    χ₁, the time scale of the asynchronous baseline, and √(χ₁χ₂), that of A²CiD², for 8 to 1024 workers at one
-    communication per gradient. Slopes are least-squares fits on logarithmic axes, over n = 16, 64, 256 and 1024.
-  build: unlocked.papers.acid.items.figures.exponents
-stragglers:
-  kind: figure
-  title: time to reach a training loss when gradient times vary
-  caption: >
-    Simulated time until the training loss of ${scale.acid.straggler_workers} workers falls to a value that all runs
-    reach, in mean gradient durations of an ordinary worker. Gradient durations follow a gamma distribution: in (a) its
-    coefficient of variation grows, in (b) one worker is slower by a factor. Gossip on the ring, with workers paired
-    first come, first served; communication takes no time. The result depends on the learning rate, which may differ
-    between methods. Points show the mean over seeds, bars the standard deviation.
-  build: unlocked.papers.acid.items.figures.stragglers
-  panels: { over_time: [train_loss] }
-  needs:
-    - grid: &uneven
-        method: allreduce
-        workers: "${scale.acid.straggler_workers}"
-        clock.law: gamma
-        clock.variation: "${scale.acid.variations}"
-    - grid: { <<: *uneven, clock.variation: 0.1, clock.slow_workers: 1, clock.slow_factor: "${scale.acid.slow_factors}" }
-    - grid: { <<: *uneven, method: [baseline, acid], graph: ring, pairing: availability }
-    - grid: { <<: *uneven, method: [baseline, acid], graph: ring, pairing: availability, clock.variation: 0.1, clock.slow_workers: 1, clock.slow_factor: "${scale.acid.slow_factors}" }
-heterogeneous_data:
-  kind: table
-  title: accuracy with heterogeneous data
-  caption: >
-    Images partitioned by label over ${scale.acid.largest} workers with a Dirichlet(0.3) distribution; one communication
-    per gradient.
-  build: unlocked.papers.acid.items.tables.heterogeneous_data
-  panels: { final: [test_accuracy, worker_test_accuracy_mean] }
-  needs:
-    - grid: { method: allreduce, workers: "${scale.acid.largest}", data.partition: dirichlet }
-    - grid: { method: baseline, graph: [complete, exponential, ring], workers: "${scale.acid.largest}", data.partition: dirichlet }
-    - grid: { method: acid, graph: [exponential, ring], workers: "${scale.acid.largest}", data.partition: dirichlet }
 engines:
   kind: table
   title: the same training in simulation and with real processes
@@ -563,7 +296,15 @@ engines:
   build: unlocked.papers.acid.items.tables.engines
   panels: { over_epochs: [consensus_distance, train_loss] }
   needs:
-    - grid: *gossiping
+    - grid:
+        engine: processes
+        method: [baseline, acid]
+        graph: ring
+        rate: 1.0
+        workers: "${scale.acid.engine_workers}"
+        optim.epochs: "${scale.acid.engine_epochs}"
+        clock.slow_workers: "${scale.acid.engine_workers}"
+        clock.slow_factor: "${scale.acid.engine_stretch}"
     - grid:
         method: [baseline, acid]
         graph: ring
@@ -593,50 +334,6 @@ learning_rate:
       regimes: *networks
     - grid: { <<: *rates, method: acid, graph: ring, rate: 1.0, strength: [1.0, "${scale.acid.weaker}"] }
       regimes: *networks
-learning_rate_conditions:
-  kind: figure
-  title: test accuracy against the learning rate, by data and SGD momentum
-  caption: >
-    Test accuracy of the average of all ${scale.acid.largest} workers against the base learning rate, for a multilayer
-    perceptron. Panels: images drawn from the whole set (iid), partitioned by label with a Dirichlet(0.3) distribution,
-    or sorted by label; SGD with and without momentum. Ring and one communication per gradient unless the legend says
-    otherwise. c: factor on χ₁ in the constants of A²CiD². Points show the mean over seeds, bars the standard deviation;
-    crosses: some of the runs diverged (below the axis: all). Accuracies more than 16 percentage points below the best
-    are not shown.
-  build: unlocked.papers.acid.items.comparisons.learning_rate_conditions
-  pilot: [mlp*]
-  panels: { over_epochs: [consensus_distance], final: [test_accuracy] }
-  needs:
-    - grid: &condition_rates
-        method: baseline
-        graph: ring
-        rate: [1.0, 2.0]
-        workers: "${scale.acid.largest}"
-        data.partition: "${scale.acid.partitions}"
-        optim.lr: "${scale.acid.learning_rates}"
-      regimes: &perceptron [mlp]
-    - grid: { <<: *condition_rates, method: acid, rate: 1.0, strength: [1.0, "${scale.acid.weaker}"] }
-      regimes: *perceptron
-batch_norm:
-  kind: table
-  title: test accuracy of a net with BatchNorm
-  caption: >
-    ResNet-18 with BatchNorm, gossip on the ring and on the complete graph, one communication per gradient unless the
-    row says otherwise. All runs of a column compute the same total number of gradients. Every worker has its own
-    BatchNorm statistics and is tested with them. The average of all workers is tested with statistics recomputed from
-    training batches, because its activations are distributed unlike those of any worker. c: factor on χ₁ in the
-    constants of A²CiD².
-  build: unlocked.papers.acid.items.tables.batch_norm
-  panels: { final: [test_accuracy, worker_test_accuracy_mean] }
-  needs:
-    - grid: &deep { method: allreduce, workers: "${scale.acid.strength_workers}" }
-      regimes: &deep_only [batch_norm]
-    - grid: { <<: *deep, method: baseline, graph: complete, rate: 1.0 }
-      regimes: *deep_only
-    - grid: { <<: *deep, method: baseline, graph: ring, rate: [1.0, 2.0] }
-      regimes: *deep_only
-    - grid: { <<: *deep, method: acid, graph: ring, rate: 1.0, strength: [1.0, "${scale.acid.weaker}"] }
-      regimes: *deep_only
 gap_to_allreduce:
   kind: table
   title: the gap to all-reduce against the communication rate
@@ -687,104 +384,6 @@ strength:
     - grid: { <<: *against, optim.momentum: 0.0, optim.lr: "${scale.acid.plain_lr}" }
     - grid: { <<: *weaker, workers: "${scale.acid.largest}", data.partition: iid, pairing: availability }
     - grid: { <<: *against, workers: "${scale.acid.largest}", data.partition: iid, pairing: availability }
-disagreement:
-  kind: figure
-  title: differences between workers and their cost
-  caption: >
-    Consensus distance; loss difference, which is the workers' mean training loss minus that of their average; and two
-    second-order approximations of the loss difference: half of the mean over workers of dᵀHd and of dᵀGd, where d is a
-    worker's difference from the average, H the Hessian of the training loss at the average, and G its Gauss-Newton
-    part. Ring and one communication per gradient unless the legend says otherwise. BatchNorm takes its statistics from
-    each batch here. Lines show the mean over seeds, bands the range; between −0.001 and 0.001 the axes of losses are
-    linear.
-  build: unlocked.papers.acid.items.comparisons.disagreement
-  panels: { over_epochs: [consensus_distance, loss_difference, disagreement_hessian, disagreement_gauss_newton] }
-  needs:
-    - grid: &costs
-        method: baseline
-        graph: complete
-        rate: 1.0
-        workers: "${scale.acid.largest}"
-        evaluation.disagreement: "${scale.acid.disagreement}"
-        evaluation.points: "${scale.acid.points}"
-    - grid: { <<: *costs, graph: ring, rate: [1.0, 2.0] }
-    - grid: { <<: *costs, method: acid, graph: ring, strength: [1.0, "${scale.acid.weaker}"] }
-    - grid: &deep_costs
-        method: baseline
-        graph: complete
-        rate: 1.0
-        workers: "${scale.acid.largest}"
-        evaluation.disagreement: "${scale.acid.deep_disagreement}"
-        evaluation.points: "${scale.acid.points}"
-      regimes: *deep_only
-    - grid: { <<: *deep_costs, graph: ring, rate: [1.0, 2.0] }
-      regimes: *deep_only
-    - grid: { <<: *deep_costs, method: acid, graph: ring, strength: [1.0, "${scale.acid.weaker}"] }
-      regimes: *deep_only
-strength_theory:
-  kind: figure
-  title: strength of A²CiD²'s momentum on a quadratic problem, in theory and simulation
-  caption: >
-    Left and middle: stationary consensus distance, and the workers' mean loss minus that of their average, against the
-    strength c of the momentum. Both are relative to the asynchronous baseline, which is also the left end c = χ₂/χ₁ of
-    every curve. Right: the strength with the smallest predicted loss difference, among those up to 16, against the
-    standard deviation of the workers' optima, for n = 64 (thick) and 16 (thin). 64 workers on a ring minimise quadratic
-    functions in 50 dimensions (curvatures from 0.1 to 1) at one communication per gradient; gradients have noise with a
-    standard deviation of 1 per coordinate. Workers have the same optimum, or optima of their own with a standard
-    deviation of 1. Gradients are taken at the parameters to which they are applied; dynamics as the paper defines them.
-    Curves: theory, with stationary second moments from one Lyapunov equation per eigenvalue of the Laplacian and of the
-    Hessian. Dots: second half of simulations over ${scale.acid.horizon} gradient times; bars: standard deviation over
-    seeds.
-  build: unlocked.papers.acid.items.theory.strength_theory
-  panels: { over_time: [consensus_distance, loss_difference] }
-  needs:
-    - grid: &noise
-        study: quadratic
-        method: acid
-        rate: 1.0
-        strength: "${scale.acid.strengths}"
-        graph: ring
-        workers: 64
-        quadratic.heterogeneous: [false, true]
-        quadratic.horizon: "${scale.acid.horizon}"
-        evaluation.disagreement: true
-        optim.lr: 0.005
-        optim.momentum: 0.9
-    - grid: { <<: *noise, optim.lr: 0.05, optim.momentum: 0.0 }
-    - grid: &noise_baseline
-        study: quadratic
-        method: baseline
-        rate: 1.0
-        graph: ring
-        workers: 64
-        quadratic.heterogeneous: [false, true]
-        quadratic.horizon: "${scale.acid.horizon}"
-        evaluation.disagreement: true
-        optim.lr: 0.005
-        optim.momentum: 0.9
-    - grid: { <<: *noise_baseline, optim.lr: 0.05, optim.momentum: 0.0 }
-stability:
-  kind: figure
-  title: largest stable learning rate on the ring
-  caption: >
-    (a, b) Largest product of learning rate and curvature (an eigenvalue of the Hessian) at which the distance between
-    workers stays finite on a quadratic problem. It is computed from the stationary second moments, with Poisson clocks
-    for gradients and averagings and one communication per gradient. With SGD momentum, A²CiD² needs a smaller learning
-    rate the more workers there are; a smaller strength c, the factor on χ₁ in the constants of A²CiD², makes up for
-    most of this. (c) The same product in trainings (Dirichlet labels), with the largest eigenvalue of the Hessian at
-    the average of the workers, on images from the whole set, and the largest among eight workers, each on images of its
-    own.
-  build: unlocked.papers.acid.items.theory.stability
-  panels: { over_time: [sharpness, learning_rate] }
-  needs:
-    - grid:
-        study: sharpness
-        method: [baseline, acid]
-        graph: ring
-        workers: "${scale.acid.largest}"
-        rate: 1.0
-        data.partition: dirichlet
-        evaluation.points: 20
 released_code:
   kind: table
   title: behaviours of the released code

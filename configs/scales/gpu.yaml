@@ -13,16 +13,10 @@ acid:
   as_released: true
   workers: [4, 16, 64]
   largest: 64
-  plain_lr: 1.0
-  partitions: [iid, dirichlet]
   straggler_workers: 16
-  variations: [0.1, 1.0]
   slow_factors: [4.0]
   released_epochs: 30
-  rates: [1.0, 2.0]
-  strength_workers: [64]
   disagreement: 512
-  deep_disagreement: 512
   points: 10
   large:
     { data: cifar10, model: conv, workers: [16, 64], epochs: 30, milestones: [0.5, 0.75], variation: 0.1, bandwidth: 1.25e+10 }
@@ -36,11 +30,6 @@ acid:
     conv_clipped: { model.name: conv, model.width: 4, optim.clip: 1.0 }
     batch_norm: {} # the settings under `training`, unchanged
   items:
-    complete_graph: &three_sizes { note: "Thinned: n = 8 and 32 are left out." }
-    ring_curves: *three_sizes
-    equivalent_rate: { note: "Thinned: n = 8 and 32, and the highest communication rate, are left out." }
-    conditions: { seeds: 1, note: "Thinned: one seed; label-sorted data are left out." }
-    stragglers: { note: "Thinned: two coefficients of variation and one slowdown." }
     learning_rate:
       seeds: 1
       note: "Thinned: one seed, three rates, and only the multilayer perceptron."
@@ -50,19 +39,6 @@ acid:
         - { grid: { <<: *rates, method: baseline, graph: complete, rate: 1.0 }, regimes: *mlp }
         - { grid: { <<: *rates, method: baseline, graph: ring, rate: [1.0, 2.0] }, regimes: *mlp }
         - { grid: { <<: *rates, method: acid, graph: ring, rate: 1.0, strength: [1.0, 0.25] }, regimes: *mlp }
-    learning_rate_conditions:
-      seeds: 1
-      note: "Thinned: one seed, three rates; label-sorted data and the baseline at two communications are left out."
-      needs:
-        - grid: &condition_rates
-            method: baseline
-            graph: ring
-            rate: 1.0
-            workers: 64
-            data.partition: [iid, dirichlet]
-            optim.lr: [0.05, 0.1, 0.2]
-          regimes: *mlp
-        - { grid: { <<: *condition_rates, method: acid, strength: [1.0, 0.25] }, regimes: *mlp }
     strength:
       seeds: 1
       note: >
@@ -89,23 +65,12 @@ acid:
           regimes: *mlp
         - { grid: { <<: *weaker, data.partition: iid, pairing: availability }, regimes: *mlp }
         - { grid: { <<: *doubled, data.partition: iid, pairing: availability }, regimes: *mlp }
-    batch_norm: &one_seed { seeds: 1, note: "Thinned: one seed." }
-    length: *one_seed
-    disagreement: *one_seed
-    released_code: *one_seed
-    stability: *one_seed
-    larger_setting: &large
-      note: >
-        This scale has no second data set: it uses the same data with a small convolutional net, for n = 16 and 64.
-    larger_setting_statistics: *large
+    released_code: { seeds: 1, note: "Thinned: one seed." }
 forward_gradient:
   about: CIFAR-10, ResNet-18, 10 epochs
   auxiliary: cnn
-  auxiliaries: [cnn]
-  widths: [0.25, 0.5, 1.0]
-  cost_width: 1.0
   tangents: 64
-  large: { data: cifar10, width: 0.5, auxiliaries: [cnn], guesses: [local] }
+  large: { data: cifar10, width: 0.5 }
   recipes: true
   thinning: # cnn auxiliary nets, and Gaussian guesses, which the paper finds as good as Rademacher ones
     - { when: { item: [table_5, table_6, table_8, table_10, table_11, table_12, figure_2, figure_7] }, seeds: 1 }
@@ -121,11 +86,3 @@ forward_gradient:
   training:
     optim: { epochs: 10, schedule: proportional }
     evaluation: { points: 10 }
-  items:
-    accuracy_8_blocks: { note: "Thinned: only cnn auxiliary nets." }
-    accuracy_16_blocks: { note: "Thinned: only cnn auxiliary nets." }
-    aligned_auxiliary: *one_seed
-    accuracy_imagenet32:
-      note: >
-        This scale has no second data set: it uses the same data with a net of half the width. Thinned: only cnn
-        auxiliary nets, and of the guesses only random and local.

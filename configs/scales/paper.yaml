@@ -29,38 +29,16 @@ acid:
     table_4: *three_runs
     table_5: *one_run
     table_6: *one_run
-    larger_setting: *one_run
-    larger_setting_statistics: *one_run
-    doubled_rate: *three_runs
-    complete_graph: *three_runs
-    ring_curves: *three_runs
-    training_time: *three_runs
-    networks: *three_runs
-    conditions: *three_runs
-    length: *three_runs
-    quadratic: *three_runs
-    equivalent_rate: *three_runs
-    pure_gossip: *three_runs
-    stragglers: *three_runs
-    heterogeneous_data: *three_runs
     engines: *three_runs
     learning_rate: *three_runs
-    batch_norm: *three_runs
     strength: *three_runs
-    disagreement: *three_runs
-    strength_theory: *three_runs
-    stability: *three_runs
     released_code: *three_runs
-    learning_rate_conditions: { seeds: 1, note: "One seed." }
 forward_gradient:
   about: the paper's data sets and networks
   training: { runtime: { log_every: 39 } } # as in the paper's figures
   auxiliary: cnn
-  auxiliaries: [cnn, mlp, linear]
-  widths: [0.25, 0.5, 1.0]
-  cost_width: 1.0
   tangents: 64
-  large: { data: imagenet32, width: 1.0, auxiliaries: [cnn, mlp, linear], guesses: [ntk, fixed_ntk, local] }
+  large: { data: imagenet32, width: 1.0 }
   recipes: true
   adjustments:
     - { when: { span: true }, use: { span_cutoff: released } }
@@ -77,6 +55,3 @@ forward_gradient:
   thinning: # four runs, as in the paper, but one where it prints no deviation
     - { when: { data.name: imagenet32 }, seeds: 1 }
     - { when: { item: [table_5, table_11, table_12] }, seeds: 1 }
-  items:
-    accuracy_imagenet32: { seeds: 1 }
-    hyperparameters: { seeds: 1 }

@@ -13,36 +13,30 @@ acid:
   about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
   workers: [4, 16]
   largest: 16
-  partitions: [iid, dirichlet]
-  rates: [1.0, 2.0]
-  strength_workers: [16]
   straggler_workers: 16
-  variations: [0.1, 1.0]
   slow_factors: [4.0]
   released_width: 0.125
   released_epochs: 10
   learning_rates: [0.05, 0.15]
   disagreement: 512
-  deep_disagreement: 512 # same as `disagreement`: at this scale, both are measured in the same runs
   large: { data: tiny_imagenet, size: 32, model: resnet18, workers: [16], most_workers: 16, epochs: 5, milestones: [0.5, 0.75] }
   items:
-    complete_graph: &perceptron { regimes: [perceptron] } # trains 20 times as fast as ResNet-18
-    ring_curves:
-      note: "Thinned: only 16 workers."
-      caption: >
-        (a) Training loss of the workers with and without A²CiD², at one communication per gradient. (b) Consensus
-        distance, also at two communications per gradient. Lines show the mean over seeds, bands in (b) the range.
-      needs:
-        - grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }
-        - grid: { method: acid, graph: ring, workers: 16 }
     table_4: &scale_model # its other cells get the setting of these runs
       regimes: [scale_model]
       needs:
         - grid: &large_ring { method: [baseline, acid], graph: ring, pairing: availability, workers: 64, seed: "${seeds}" }
-    larger_setting: &large
+    figure_1: *scale_model
+    figure_3: { <<: *scale_model, needs: [{ grid: { <<: *large_ring, method: baseline, graph: complete, seed: 0 } }] }
+    figure_4: *scale_model
+    figure_5: *scale_model
+    stored_gradients:
+      <<: *scale_model
+      on_request: false
+      needs:
+        - grid: { <<: *large_ring, method: baseline, rate: [1.0, 2.0] }
+        - grid: { <<: *large_ring, method: acid, gradient_read: stored }
+    table_5:
       seeds: 1
-      note: >
-        200 classes of ImageNet at 32×32, 5 epochs. Thinned: one seed; A²CiD² only at one communication per gradient.
       needs:
         - grid: &cluster
             method: allreduce
@@ -58,35 +52,12 @@ acid:
             clock.bandwidth: 1.25e+9
         - grid: { <<: *cluster, method: baseline, graph: ring, pairing: availability, rate: [1.0, 2.0] }
         - grid: { <<: *cluster, method: acid, graph: ring, pairing: availability, rate: 1.0 }
-    larger_setting_statistics: *large
-    figure_1: *scale_model
-    figure_3: { <<: *scale_model, needs: [{ grid: { <<: *large_ring, method: baseline, graph: complete, seed: 0 } }] }
-    figure_4: *scale_model
-    figure_5: *scale_model
-    stored_gradients:
-      <<: *scale_model
-      on_request: false
-      needs:
-        - grid: { <<: *large_ring, method: baseline, rate: [1.0, 2.0] }
-        - grid: { <<: *large_ring, method: acid, gradient_read: stored }
-    table_5: { <<: *large, note: "" }
     table_6:
-      <<: *perceptron
+      regimes: [perceptron] # trains 20 times as fast as ResNet-18
       note: Ours are of a far shorter training, so only the ratios below the table can be compared with the paper's.
       needs:
         - grid: { method: allreduce, workers: 64 }
         - grid: { method: [baseline, acid], graph: exponential, workers: 64 }
-    batch_norm:
-      note: "Thinned: only the ring."
-      caption: >
-        One communication per gradient unless the row says otherwise. All runs compute the same total number of
-        gradients. Every worker has its own BatchNorm statistics and is tested with them, on
-        ${acid.training.evaluation.worker_images} images. The average of all workers is tested with statistics
-        recomputed from training batches, because its activations are distributed unlike those of any worker.
-      needs:
-        - grid: { method: allreduce, workers: 16 }
-        - grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }
-        - grid: { method: acid, graph: ring, workers: 16 }
     gap_to_allreduce:
       note: Two epochs, with a seed that no verdict uses.
       needs:
@@ -102,43 +73,6 @@ acid:
         - grid: &often { <<: *short, method: baseline, graph: complete, rate: [1.0, 4.0, 16.0] }
         - grid: { <<: *short, optim.clip: 1.0 }
         - grid: { <<: *often, rate: 16.0, optim.clip: 1.0 }
-    networks:
-      note: >
-        The perceptron has three times its best learning rate, which favours A²CiD². Thinned: the convolutional nets are
-        left out.
-      caption: >
-        Test accuracy and loss of the average of all ${acid.largest} workers on the ring, for a multilayer perceptron
-        and a ResNet-18 with BatchNorm.
-      needs:
-        - { grid: { method: allreduce, workers: 16 }, regimes: &two_nets [mlp, batch_norm] }
-        - { grid: { method: baseline, graph: ring, workers: 16, rate: [1.0, 2.0] }, regimes: *two_nets }
-        - { grid: { method: acid, graph: ring, workers: 16, rate: 1.0 }, regimes: *two_nets }
-    equivalent_rate:
-      <<: *perceptron
-      needs:
-        - grid: &worth { method: baseline, graph: ring, workers: [4, 16, 64], rate: [1.0, 2.0, 4.0] }
-        - grid: { <<: *worth, method: acid, rate: 1.0 }
-    heterogeneous_data:
-      <<: *perceptron
-      needs:
-        - grid: &differing { method: allreduce, workers: 16, data.partition: dirichlet }
-        - grid: { <<: *differing, method: baseline, graph: [complete, exponential, ring] }
-        - grid: { <<: *differing, method: acid, graph: [exponential, ring] }
-    conditions:
-      <<: *perceptron
-      note: "Thinned: only exact dynamics."
-      needs:
-        - grid: &by_momentum { method: baseline, rate: [1.0, 2.0], graph: ring, workers: 16, data.partition: [iid, dirichlet] }
-        - grid: { <<: *by_momentum, method: acid, rate: 1.0 }
-        - grid: &plain { <<: *by_momentum, optim.momentum: 0.0, optim.lr: 0.167 }
-        - grid: { <<: *plain, method: acid, rate: 1.0 }
-    stragglers:
-      <<: *perceptron
-      needs:
-        - grid: &uneven { method: allreduce, workers: 16, clock.variation: [0.1, 1.0] }
-        - grid: &slowed { <<: *uneven, clock.variation: 0.1, clock.slow_workers: 1, clock.slow_factor: 4.0 }
-        - grid: { <<: *uneven, method: [baseline, acid], graph: ring, pairing: availability }
-        - grid: { <<: *slowed, method: [baseline, acid], graph: ring, pairing: availability }
     learning_rate:
       note: >
         Thinned: only the net with BatchNorm. The largest and the smallest rate have one seed and only one communication
@@ -179,56 +113,8 @@ acid:
             evaluation.disagreement: "${acid.disagreement}"
         - grid: { <<: *weaker, data.partition: iid, pairing: availability }
         - grid: { <<: *against, data.partition: iid, pairing: availability }
-    quadratic: { note: Gradient times are nearly equal (coefficient of variation 0.1). }
-    strength_theory:
-      note: Simulations have nearly equal gradient times (coefficient of variation 0.1), theory assumes exponential ones.
-    training_time: &on_request { on_request: true } # not shipped
-    engines: *on_request
-    disagreement: &one_seed_on_request { <<: *on_request, seeds: 1, note: "Thinned: one seed." }
-    learning_rate_conditions:
-      note: "Thinned: four learning rates."
-      regimes: [mlp]
-      caption: >
-        Test accuracy of the average of all ${acid.largest} workers against the base learning rate. Panels: images drawn
-        from the whole set (iid), or partitioned by label with a Dirichlet(0.3) distribution. Ring and one communication
-        per gradient unless the legend says otherwise. Points show the mean over seeds, bars the standard deviation.
-        Accuracies more than 16 percentage points below the best are not shown.
-      needs:
-        - grid: &by_condition
-            method: baseline
-            graph: ring
-            rate: [1.0, 2.0]
-            workers: 16
-            data.partition: [iid, dirichlet]
-            optim.lr: [0.0056, 0.0167, 0.05, 0.15]
-        - grid: { <<: *by_condition, method: acid, rate: 1.0 }
-    length:
-      note: 488 and 1953 gradients per worker, with a warm-up over 5 % of them.
-      regimes: [perceptron]
-      needs:
-        - grid: &whole
-            method: [baseline, acid]
-            graph: ring
-            rate: 1.0
-            workers: 16
-            data.partition: dirichlet
-            clock.variation: [0.1, 1.0]
-        - grid: { <<: *whole, optim.epochs: 2.5, optim.warmup_epochs: 0.125 }
-    released_code: *one_seed_on_request
-    stability:
-      <<: *on_request
-      seeds: 1
-      note: "Thinned: one seed; curvatures are measured on 64 images."
-      needs:
-        - grid:
-            study: sharpness
-            method: [baseline, acid]
-            graph: ring
-            workers: "${acid.largest}"
-            rate: 1.0
-            data.partition: dirichlet
-            evaluation.sharpness: 64
-            evaluation.points: 10
+    engines: { on_request: true } # not shipped
+    released_code: { on_request: true, seeds: 1, note: "Thinned: one seed." }
   training:
     model: { width: 0.125 }
     # one learning rate for all methods, as in the papers; no other rate is clearly better for all-reduce
@@ -250,7 +136,7 @@ acid:
         With 16 workers, trainings have ten epochs of all images, far fewer than the paper's. The perceptron has three
         times its best learning rate, which favours A²CiD².
       needs:
-        - { grid: { method: baseline, graph: ring, workers: 16, rate: 2.0 }, regimes: *two_nets }
+        - { grid: { method: baseline, graph: ring, workers: 16, rate: 2.0 }, regimes: &two_nets [mlp, batch_norm] }
         - { grid: &single { method: acid, graph: ring, workers: 16, rate: 1.0 }, regimes: *two_nets }
         - { grid: { <<: *single, dynamics: released }, regimes: [mlp] }
         - { grid: { <<: *large_ring, method: baseline, rate: 2.0 }, regimes: [scale_model] }
@@ -284,12 +170,9 @@ acid:
 forward_gradient:
   about: CIFAR-10, ResNet-18 with an eighth of the width and auxiliary nets of the paper's size, 10 epochs
   auxiliary: cnn
-  auxiliaries: [cnn, linear]
-  widths: [0.0625, 0.125, 0.1875]
-  cost_width: 0.5
   tangents: 8
   learning_rates: [0.0167, 0.05]
-  large: { data: tiny_imagenet, width: 0.125, auxiliaries: [cnn], guesses: [local] }
+  large: { data: tiny_imagenet, width: 0.125 }
   recipes: true
   adjustments: # an eighth of the width would leave a cnn 4 hidden channels, and cost local guesses 13 points
     - { when: &hidden { auxiliary: [cnn, mlp] }, use: { model.auxiliary_width: 1 } }
@@ -327,10 +210,6 @@ forward_gradient:
     fashion_mnist: { data.name: fashion_mnist }
     imagenette: { data.name: imagenette, data.size: 64 }
   items: # ours have narrow auxiliary nets; `auxiliary_width` compares both sizes
-    auxiliary_cost:
-      note: >
-        These auxiliary nets shrink with the net. In the papers' tables at this scale they have the paper's size instead,
-        and a cnn or an mlp on each of 8 blocks costs more than the net itself.
     auxiliary_width:
       regimes: [one_rate]
       needs:
@@ -339,24 +218,8 @@ forward_gradient:
         - { grid: &local { target: global, guess: local, space: [weight, activity], auxiliary: cnn }, regimes: [narrow] }
         - grid: *local
         - grid: *learned
-    accuracy_8_blocks:
-      <<: &narrow { regimes: [narrow] }
-      note: >
-        The cnn auxiliary nets have 4 hidden channels instead of the paper's 32. Thinned: only the global target, and of
-        the guesses only random and local.
-      needs:
-        - grid: { target: global, guess: [global, frozen] }
-        - grid: *learned
-        - grid: *noise
-        - grid: *local
-    learning_curves: &two_guesses
-      <<: *narrow
-      note: "Auxiliary nets with 4 hidden channels. Thinned: of the guesses only random and local."
-      needs: [{ grid: { target: global, guess: global } }, { grid: *learned }, { grid: *noise }, { grid: *local }]
-    alignment: &projected { <<: *two_guesses, needs: [{ grid: *local }, { grid: *noise }] }
-    norms: *projected
     learning_rate:
-      <<: *narrow
+      regimes: [narrow]
       seeds: 1
       note: "Auxiliary nets with 4 hidden channels. Thinned: one seed, and of the guesses only random and local."
       needs:
@@ -365,58 +228,6 @@ forward_gradient:
         - grid: { <<: *rates_of_guesses, guess: random, space: [weight, activity] }
         - grid: { <<: *rates_of_guesses, guess: random, space: weight, optim.lr: 0.005 } # the paper's
         - grid: { <<: *rates_of_guesses, guess: local, space: [weight, activity], auxiliary: cnn }
-    accuracy_16_blocks:
-      <<: [*narrow, *on_request]
-      seeds: 1
-      note: "Thinned: one seed, only cnn auxiliary nets, and of the guesses only random and local."
-      needs:
-        - grid: { model.name: resnet18_16, target: global, guess: [global, frozen] }
-        - grid: { model.name: resnet18_16, target: local, guess: local, auxiliary: cnn }
-        - grid: { model.name: resnet18_16, target: global, guess: random, space: [weight, activity] }
-        - grid: { model.name: resnet18_16, target: global, guess: local, space: [weight, activity], auxiliary: cnn }
-    accuracy_imagenet32:
-      <<: *narrow
-      note: >
-        200 classes of ImageNet at 32×32, 5 epochs, which are as many steps as 10 epochs of CIFAR-10. The cnn auxiliary nets
-        have 4 hidden channels. Thinned: only guesses in the activities, and of the guesses only random and local.
-      needs:
-        - grid: &imagenet
-            data.name: "${forward_gradient.large.data}"
-            data.size: 32
-            optim.epochs: 5
-            target: global
-            guess: global
-        - grid: { <<: *imagenet, target: local, guess: local, auxiliary: cnn }
-        - grid: { <<: *imagenet, guess: random, space: activity }
-        - grid: { <<: *imagenet, guess: local, space: activity, auxiliary: cnn }
-    hyperparameters:
-      <<: *one_seed_on_request
-      needs:
-        - grid: { model.name: [resnet18_8, resnet18_16, resnet18_2], target: global, guess: global }
-        - grid: *imagenet
-    noise:
-      <<: *on_request
-      regimes: [one_rate]
-      seeds: 1
-      note: "Thinned: one seed, and only the global target."
-      needs:
-        - grid: { target: global, guess: frozen }
-        - grid: { target: global, guess: random, space: [weight, activity], distribution: [gaussian, rademacher] }
-    aligned_auxiliary:
-      <<: [*narrow, *on_request]
-      seeds: 1
-      note: "Thinned: one seed; the guess fixed_ntk is left out."
-      needs:
-        - grid: { model.name: resnet18_2, target: global, guess: [global, frozen] }
-        - grid: { model.name: resnet18_2, target: local, guess: local, auxiliary: [copy, cnn] }
-        - grid: { model.name: resnet18_2, target: global, guess: local, space: [weight, activity], auxiliary: [copy, cnn] }
-    estimator_error:
-      <<: *narrow
-      note: "Auxiliary nets with 4 hidden channels. Thinned: only nets of the width that all other runs have."
-      needs: [{ grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: cnn } }]
-    alignment_same_weights: { <<: *narrow, note: Auxiliary nets with 4 hidden channels. }
-    width: { <<: [*narrow, *one_seed_on_request] }
-    forward_mode_cost: *on_request
   training:
     model: { width: 0.125, init: default, auxiliaries: default }
     optim: { epochs: 10, schedule: proportional }

@@ -5,13 +5,9 @@ seeds: [0]
 job_minutes: 1
 acid:
   largest: 64
-  plain_lr: 0.2
   partitions: [iid]
-  rates: [1.0, 2.0]
   straggler_workers: 32
-  variations: [0.1, 1.0]
   slow_factors: [4.0]
-  horizon: 200
   engine_epochs: 5
   released_width: 0.0625
   released_epochs: 1
@@ -19,7 +15,6 @@ acid:
   learning_rates: [0.02, 0.08]
   strengths: [1.0, 0.25]
   weaker: 0.25
-  strength_workers: [64]
   disagreement: 100
   points: 4
   # both milestones come after the warm-up
@@ -48,25 +43,11 @@ acid:
         - grid: { method: baseline, graph: ring, workers: "${acid.largest}", rate: [1.0, 2.0] }
         - grid: { method: acid, graph: ring, workers: "${acid.largest}", rate: 1.0 }
     stored_gradients: { on_request: false }
-    conditions: { note: "Thinned: all workers draw from the whole data set." }
     gap_to_allreduce:
       note: "Thinned: two communication rates."
       needs:
         - grid: { method: allreduce, workers: 16 }
         - grid: { method: baseline, graph: complete, workers: 16, rate: [1.0, 4.0] }
-    equivalent_rate: { note: "Thinned: two communication rates." }
-    pure_gossip:
-      note: "Thinned: the paper's three graphs."
-      needs:
-        - grid: &averaging
-            study: averaging
-            method: [baseline, acid]
-            graph: ring
-            workers: 64
-            quadratic.horizon: "${acid.horizon}"
-            evaluation.points: 100
-        - grid: { <<: *averaging, graph: [complete, exponential], quadratic.horizon: 60 }
-    stragglers: { note: "Thinned: two coefficients of variation and one slowdown." }
     learning_rate:
       note: >
         Thinned: the net with BatchNorm and the baseline at two communications per gradient are left out.
@@ -74,17 +55,6 @@ acid:
         - grid: &acid_rates { method: allreduce, workers: "${acid.largest}", optim.lr: "${acid.learning_rates}" }
         - grid: { <<: *acid_rates, method: baseline, graph: [complete, ring], rate: 1.0 }
         - grid: { <<: *acid_rates, method: acid, graph: ring, rate: 1.0, strength: [1.0, "${acid.weaker}"] }
-    learning_rate_conditions:
-      note: "Thinned: one communication per gradient; label-sorted data and runs without SGD momentum are left out."
-      needs:
-        - grid: &condition_rates
-            method: baseline
-            graph: ring
-            rate: 1.0
-            workers: "${acid.largest}"
-            data.partition: [iid, dirichlet]
-            optim.lr: "${acid.learning_rates}"
-        - grid: { <<: *condition_rates, method: acid, strength: 1.0 }
     strength:
       note: "Thinned: 64 workers with the same data, two strengths, SGD with momentum, Poisson clocks."
       needs:
@@ -105,55 +75,6 @@ acid:
             data.partition: "${acid.partitions}"
             evaluation.disagreement: "${acid.disagreement}"
             evaluation.points: "${acid.points}"
-    strength_theory:
-      note: "Thinned: only SGD without momentum is simulated."
-      needs:
-        - grid:
-            study: quadratic
-            method: acid
-            rate: 1.0
-            strength: [1.0, 0.0625]
-            graph: ring
-            workers: "${acid.largest}"
-            quadratic.heterogeneous: [false, true]
-            quadratic.horizon: "${acid.horizon}"
-            evaluation.disagreement: true
-            evaluation.points: 40
-            optim.lr: 0.05
-            optim.momentum: 0.0
-        - grid:
-            study: quadratic
-            method: baseline
-            rate: 1.0
-            graph: ring
-            workers: "${acid.largest}"
-            quadratic.heterogeneous: [false, true]
-            quadratic.horizon: "${acid.horizon}"
-            evaluation.disagreement: true
-            evaluation.points: 40
-            optim.lr: 0.05
-            optim.momentum: 0.0
-    disagreement:
-      note: "Thinned: the net with BatchNorm is left out."
-      needs:
-        - grid: &costs
-            method: baseline
-            graph: complete
-            rate: 1.0
-            workers: "${acid.largest}"
-            evaluation.disagreement: "${acid.disagreement}"
-            evaluation.points: "${acid.points}"
-        - grid: { <<: *costs, graph: ring, rate: [1.0, 2.0] }
-        - grid: { <<: *costs, method: acid, graph: ring, strength: [1.0, "${acid.weaker}"] }
-    batch_norm:
-      note: "Thinned: 64 workers; the complete graph is left out."
-      needs:
-        - grid: { method: allreduce, workers: "${acid.largest}" }
-          regimes: [batch_norm]
-        - grid: { method: baseline, graph: ring, rate: [1.0, 2.0], workers: "${acid.largest}" }
-          regimes: [batch_norm]
-        - grid: { method: acid, graph: ring, rate: 1.0, workers: "${acid.largest}", strength: [1.0, "${acid.weaker}"] }
-          regimes: [batch_norm]
     figure_1:
       note: >
         This scale has no second data set; so that the figure takes seconds, it shows the net of Table 4, not that of
@@ -161,11 +82,6 @@ acid:
       needs:
         - grid: { method: baseline, graph: ring, workers: "${acid.largest}", rate: [1.0, 2.0] }
         - grid: { method: acid, graph: ring, workers: "${acid.largest}", rate: 1.0 }
-    larger_setting:
-      note: >
-        This scale has no second data set: it uses the same data with a small convolutional net.
-    larger_setting_statistics:
-      note: "This scale has no second data set: it uses the same data with a small convolutional net."
   training:
     runtime: { keep_weights: false }
     data: { name: digits }
@@ -183,12 +99,10 @@ acid:
 forward_gradient:
   about: scikit-learn digits (8x8), ResNet-18 with an eighth of the width, 44 steps
   auxiliary: linear
-  auxiliaries: [linear]
   learning_rates: [0.01, 0.05]
   widths: [0.0625, 0.125, 0.1875]
-  cost_width: 0.25
   tangents: 4
-  large: { data: digits, width: 0.1875, auxiliaries: [linear], guesses: [local] }
+  large: { data: digits, width: 0.1875 }
   claims:
     B14:
       note: Unlike in the paper, the nets have 8 blocks and widths that differ by a factor of 3.
@@ -222,23 +136,6 @@ forward_gradient:
         - grid: { target: global, guess: global }
         - grid: &sizes { model.auxiliary_width: [null, 1], auxiliary: cnn, target: local, guess: local }
         - grid: { <<: *sizes, target: global, space: [weight, activity] }
-    estimator_error:
-      note: "Thinned: one width."
-      needs:
-        - grid: { study: estimator_error, tangents: "${forward_gradient.tangents}", auxiliary: "${forward_gradient.auxiliary}" }
-    accuracy_8_blocks:
-      note: >
-        Thinned: no mlp auxiliary nets, and cnn ones only for the local guess and local learning; for the local target,
-        only random guesses.
-      needs:
-        - grid: { target: global, guess: [global, frozen] }
-        - grid: { target: local, guess: local, auxiliary: [linear, cnn] }
-        - grid: { target: global, guess: random, space: [weight, activity] }
-        - grid: { target: global, guess: [ntk, fixed_ntk, local], space: [weight, activity], auxiliary: linear }
-        - grid: { target: global, guess: local, space: [weight, activity], auxiliary: cnn }
-        - grid: { target: local, guess: random, space: [weight, activity], auxiliary: linear }
-        - grid: { target: global, guess: random, space: weight, averaged: false }
-        - grid: { target: global, guess: local, space: weight, averaged: false, auxiliary: linear }
     learning_rate:
       note: >
         Thinned: two rates, and only backpropagation, local learning, random guesses, and the local guess in
@@ -248,22 +145,3 @@ forward_gradient:
         - grid: { <<: *rates, target: local, guess: local, auxiliary: "${forward_gradient.auxiliary}" }
         - grid: { <<: *rates, guess: random, space: [weight, activity] }
         - grid: { <<: *rates, guess: local, space: activity, auxiliary: "${forward_gradient.auxiliary}" }
-    accuracy_16_blocks:
-      note: >
-        Thinned: only linear auxiliary nets, and of the guesses only random and local.
-      needs:
-        - grid: { model.name: resnet18_16, target: global, guess: [global, frozen] }
-        - grid: { model.name: resnet18_16, target: local, guess: local, auxiliary: "${forward_gradient.auxiliaries}" }
-        - grid: { model.name: resnet18_16, target: global, guess: random, space: [weight, activity] }
-        - grid: { model.name: resnet18_16, target: global, guess: local, space: [weight, activity], auxiliary: "${forward_gradient.auxiliaries}" }
-    accuracy_imagenet32:
-      note: >
-        This scale has no second data set: it uses the same data with a net of 1.5 times the width. Thinned:
-        only linear auxiliary nets, and of the guesses only random and local.
-    aligned_auxiliary:
-      note: >
-        Thinned: the guess fixed_ntk is left out.
-      needs:
-        - grid: { model.name: resnet18_2, target: global, guess: [global, frozen] }
-        - grid: { model.name: resnet18_2, target: local, guess: local, auxiliary: [copy, linear] }
-        - grid: { model.name: resnet18_2, target: global, guess: local, space: [weight, activity], auxiliary: [copy, linear] }

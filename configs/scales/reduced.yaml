@@ -16,13 +16,11 @@ acid:
   largest: 64
   plain_lr: null
   straggler_workers: 16
-  variations: [0.1, 1.0]
   slow_factors: [4.0]
   released_width: 0.125
   released_epochs: 2
   engine_stretch: 4
   disagreement: 500
-  deep_disagreement: 64
   points: 8
   large: { workers: [16, 64] }
   claims:
@@ -36,54 +34,9 @@ acid:
         - grid: { method: baseline, graph: [complete, ring], workers: "${acid.workers}" }
         - grid: { method: acid, graph: ring, workers: "${acid.workers}" }
         - grid: { method: [baseline, acid], graph: exponential, workers: [16, 64] }
-    stragglers: { note: "Thinned: two coefficients of variation and one slowdown." }
-    length:
+    table_5:
       seeds: 3
-      note: >
-        Three seeds; 585 and 1756 gradients per worker, with a warm-up over 5 % of them. The learning rate of a worker
-        is the same for all numbers of workers.
       needs:
-        - grid: &longest
-            method: [baseline, acid]
-            graph: ring
-            rate: 1.0
-            workers: 64
-            optim.lr: 0.003
-            optim.epochs: 120
-            optim.warmup_epochs: 6
-            data.partition: dirichlet
-            clock.law: gamma
-            clock.variation: [0.1, 1.0]
-          regimes: &one_net [mlp]
-        - { grid: { <<: *longest, optim.epochs: 40, optim.warmup_epochs: 2 }, regimes: *one_net }
-        - { grid: { <<: *longest, workers: 16, optim.lr: 0.012, optim.epochs: 30, optim.warmup_epochs: 1.5 }, regimes: *one_net }
-        - { grid: { <<: *longest, workers: 16, optim.lr: 0.012, optim.epochs: 10, optim.warmup_epochs: 0.5 }, regimes: *one_net }
-    released_code: { seeds: 3, note: "Three seeds." }
-    strength: { seeds: 3, note: "Three seeds." }
-    strength_theory: { seeds: 3, note: "Three seeds." }
-    stability: { seeds: 3, note: "Three seeds." }
-    disagreement: { seeds: 3, note: "Three seeds." }
-    batch_norm:
-      note: >
-        Thinned: with n = 16, only the asynchronous baseline and A²CiD² at one communication per gradient. Each single
-        worker is tested on its own random draw of 1000 images.
-      needs:
-        - grid: { method: allreduce, workers: 64 }
-          regimes: &deep [batch_norm]
-        - grid: { method: baseline, graph: complete, workers: 64, rate: 1.0 }
-          regimes: *deep
-        - grid: { method: baseline, graph: ring, workers: 64, rate: [1.0, 2.0] }
-          regimes: *deep
-        - grid: { method: acid, graph: ring, workers: 64, rate: 1.0, strength: [1.0, 0.25] }
-          regimes: *deep
-        - grid: { method: [baseline, acid], graph: ring, workers: 16, rate: 1.0 }
-          regimes: *deep
-    larger_setting:
-      seeds: 3
-      note: &small_net >
-        Three seeds. This scale has no second data set: it uses the same data with a small convolutional net, for n = 16
-        and 64. Each single worker is tested on its own random draw of 1000 images.
-      needs: &clusters
         - grid: &cluster
             method: allreduce
             workers: "${acid.large.workers}"
@@ -93,12 +46,8 @@ acid:
           regimes: &conv_net [conv]
         - grid: &pairs { <<: *cluster, method: [baseline, acid], graph: ring, pairing: availability, rate: [1.0, 2.0] }
           regimes: *conv_net
-    larger_setting_statistics:
-      seeds: 3
-      note: *small_net
-      needs:
-        - { grid: { <<: *cluster, workers: 64 }, regimes: *conv_net }
-        - { grid: { <<: *pairs, workers: 64 }, regimes: *conv_net }
+    released_code: { seeds: 3, note: "Three seeds." }
+    strength: { seeds: 3, note: "Three seeds." }
     figure_1:
       seeds: 3
       note: Unlike the paper's net, this one has no BatchNorm.
@@ -114,7 +63,6 @@ acid:
       seeds: 3
       regimes: *conv_net
       needs: [{ grid: *twice }, { grid: { <<: *pairs, method: acid, rate: 1.0 } }]
-    table_5: { seeds: 3, needs: *clusters }
     table_6:
       note: These are the runs of Table 4, whose gradient times vary far more than the paper's.
       needs:
@@ -170,11 +118,8 @@ acid:
 forward_gradient:
   about: Fashion-MNIST (14x14), ResNet-18 with an eighth of the width, 1508 steps
   auxiliary: cnn
-  auxiliaries: [cnn]
-  widths: [0.0625, 0.125, 0.1875]
-  cost_width: 0.5
   tangents: 8
-  large: { data: fashion_mnist, width: 0.1875, auxiliaries: [cnn], guesses: [local] }
+  large: { data: fashion_mnist, width: 0.1875 }
   claims:
     B1: &unlike
       note: >
@@ -237,41 +182,4 @@ forward_gradient:
         - grid: { target: global, guess: global }
         - grid: &sizes { model.auxiliary_width: [null, 1], auxiliary: cnn, target: local, guess: local }
         - grid: { <<: *sizes, target: global, space: [weight, activity] }
-    accuracy_8_blocks:
-      note: >
-        Thinned: no mlp auxiliary nets, and linear ones only for the local guess and local learning; for the local
-        target, only random guesses.
-      needs:
-        - grid: { target: global, guess: [global, frozen] }
-        - grid: { target: local, guess: local, auxiliary: [cnn, linear] }
-        - grid: { target: global, guess: random, space: [weight, activity] }
-        - grid: { target: global, guess: [ntk, fixed_ntk, local], space: [weight, activity], auxiliary: cnn }
-        - grid: { target: global, guess: local, space: [weight, activity], auxiliary: linear }
-        - grid: { target: local, guess: random, space: [weight, activity], auxiliary: cnn }
-        - grid: { target: global, guess: random, space: weight, averaged: false }
-        - grid: { target: global, guess: local, space: weight, averaged: false, auxiliary: cnn }
-    accuracy_16_blocks:
-      seeds: 3
-      note: >
-        Thinned: three seeds, only cnn auxiliary nets, and of the guesses only random and local.
-      needs:
-        - grid: { model.name: resnet18_16, target: global, guess: [global, frozen] }
-        - grid: { model.name: resnet18_16, target: local, guess: local, auxiliary: cnn }
-        - grid: { model.name: resnet18_16, target: global, guess: random, space: [weight, activity] }
-        - grid: { model.name: resnet18_16, target: global, guess: local, space: [weight, activity], auxiliary: cnn }
     learning_rate: { note: "Runs of the learning-rate sweep (seed 100), with the methods for which it chose a rate." }
-    noise: { seeds: 3, note: "Three seeds." }
-    width: { seeds: 3, note: "Three seeds." }
-    accuracy_imagenet32:
-      seeds: 3
-      note: >
-        This scale has no second data set: it uses the same data with a net of 1.5 times the width. Thinned: three
-        seeds, only cnn auxiliary nets, and of the guesses only random and local.
-    aligned_auxiliary:
-      seeds: 3
-      note: >
-        Thinned: three seeds; the guess fixed_ntk is left out.
-      needs:
-        - grid: { model.name: resnet18_2, target: global, guess: [global, frozen] }
-        - grid: { model.name: resnet18_2, target: local, guess: local, auxiliary: [copy, cnn] }
-        - grid: { model.name: resnet18_2, target: global, guess: local, space: [weight, activity], auxiliary: [copy, cnn] }

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import functools
-import re
 import shutil
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,13 +11,12 @@ import pytest
 from scales import read_plan
 from unlocked.errors import DataError
 from unlocked.papers.acid.cluster import CLUSTER
-from unlocked.planning import config, migrations, published
+from unlocked.planning import config, published
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import FIGURES, read_runs
 from unlocked.settings import flatten
 
 NUMBERED = [*(f"acid_figure_{k}" for k in range(1, 8)), *(f"acid_table_{k}" for k in range(1, 7))]
-RENAMED = [f"acid_{name}" for name in migrations.RENUMBERED["acid"].values()]
 STORED = Path(__file__).parents[1] / "stored" / "f06cba4" / "scales"
 EVERY_RUN = {
     "optim.lr": 0.1,
@@ -41,7 +38,7 @@ BY_DATA = {  # network, epochs, epochs at which the rate falls, runs
 
 @functools.cache
 def plan_of(scale):
-    return Plan(scale, only=[*NUMBERED, *RENAMED])
+    return Plan(scale, only=NUMBERED)
 
 
 def test_the_papers_items_come_first_and_only_they_have_numbers():
@@ -112,12 +109,8 @@ def runs_of_table_4(plan):
     return [plan.runs[name] for name in plan.item("acid_table_4").runs]
 
 
-def test_our_studies_keep_the_clocks_of_the_theory():
-    names = ["acid_quadratic", "acid_pure_gossip", "acid_strength_theory", "acid_stability", "acid_disagreement"]
-    plan = Plan("paper", only=[*names, "acid_strength"])
-    assert {(plan.runs[run].pairing, plan.runs[run].clock.law) for name in names for run in plan.item(name).runs} == {
-        ("poisson", "exponential")
-    }
+def test_the_strength_is_compared_with_both_ways_of_pairing():
+    plan = Plan("paper", only=["acid_strength"])
     assert {plan.runs[run].pairing for run in plan.item("acid_strength").runs} == {"poisson", "availability"}
 
 
@@ -142,16 +135,12 @@ def scales(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("scale", ["quick", "reduced", "photographs"])
-def test_changes_in_earlier_scales_follow_the_content(scale, scales):
-    """The renamed items have the runs and notes that they have today, and no item needs another data set."""
+def test_earlier_scales_keep_their_data(scale, scales):
+    """No item needs another data set than it does today."""
     then = ["seeds=[0,1]", "acid.workers=[4,16,64]", "acid.large.workers=[16,64]"]
-    today = Plan(scale, then, only=[*NUMBERED, *RENAMED]) if scale == "quick" else plan_of(scale)
+    today = Plan(scale, then, only=NUMBERED) if scale == "quick" else plan_of(scale)
     shutil.copy(STORED / f"{scale}.yaml", scales)
-    earlier = Plan(scale, only=[*NUMBERED, *RENAMED])
-    for name in RENAMED:
-        assert replace(earlier.item(name), config=None) == replace(today.item(name), config=None)
-        is_thinner = scale == "quick" and re.search("n = (8|16)", earlier.item(name).config.note)  # than today's
-        assert is_thinner or earlier.caption(earlier.item(name)) == today.caption(today.item(name))
+    earlier = Plan(scale, only=NUMBERED)
     assert {run.data.name for run in earlier.runs.values()} == {run.data.name for run in today.runs.values()}
 
 
@@ -173,8 +162,6 @@ def test_only_earlier_formats_are_renumbered(scales):
 
     assert changes(3) == {"figure_4": {"title": "mine", "seeds": 1}, "table_2": {"title": "mine, too"}}
     assert changes(2, "acid.items.figure_4.title=today") == {
-        "complete_graph": {"title": "mine", "seeds": 1},
-        "graph_constants": {"title": "mine, too"},
         "figure_3": {"seeds": 1},
         "figure_4": {"title": "today"},
     }
@@ -182,12 +169,13 @@ def test_only_earlier_formats_are_renumbered(scales):
         changes(4)
 
 
-def test_added_values_go_to_the_table_with_their_labels(tmp_path, monkeypatch):
+def test_added_values_of_removed_tables_are_left_out(tmp_path, monkeypatch):
     tables = {
-        'table_1,A²CiD²,"ring, n = 64"': "time_scales",
-        "table_2,ring,χ₁ (n = 16)": "graph_constants",
-        'table_3,"all-reduce, equal gradients",n = 4': "training_time",
-        "table_6,all-reduce,virtual minutes": "larger_setting_statistics",
+        'table_1,A²CiD²,"ring, n = 64"': None,
+        "table_2,ring,χ₁ (n = 16)": None,
+        'table_3,"all-reduce, equal gradients",n = 4': None,
+        "table_6,all-reduce,virtual minutes": None,
+        "networks,all-reduce,accuracy": None,
         "table_2,A²CiD²,ring": "table_2",
         "table_3,all-reduce,n = 4": "table_3",
         'table_5,"A²CiD², 1 com/∇",n = 16': "table_5",
@@ -196,7 +184,7 @@ def test_added_values_go_to_the_table_with_their_labels(tmp_path, monkeypatch):
     lines = [",".join(published.COLUMNS), *(f"{place},1,,a source,yes" for place in tables)]
     (tmp_path / "acid.csv").write_text("\n".join(lines), encoding="utf-8")
     monkeypatch.setattr(published, "FOLDER", tmp_path)
-    assert [value["item"] for value in published.read_user_values("acid")] == list(tables.values())
+    assert [value["item"] for value in published.read_user_values("acid")] == [*filter(None, tables.values())]
 
 
 @pytest.mark.parametrize("scale", ["paper", "gpu"])
@@ -209,5 +197,4 @@ def test_the_papers_cells_gossip_as_released_unless_that_is_turned_off(scale):
 
     plain = {("event", False, False, "common")}
     assert list_behaviours(read_plan(scale), "acid_table_4") == {("stored", True, True, "mean_of_independent")}
-    assert list_behaviours(read_plan(scale), "acid_conditions") == plain
     assert list_behaviours(Plan(scale, ["acid.as_released=false"], only=["acid_table_4"]), "acid_table_4") == plain

@@ -81,7 +81,8 @@ def test_a_curve_leaves_out_what_diverged() -> None:
         {"a": [4.0, 2.0], "b": [6.0, 9.0], "c": [1.0, 7.0]}, rate=[1.0, 1.0, 2.0], diverged=[False, True, True]
     )
     _, ax = style.new(1, 1)
-    drawn = style.draw(some, [(ax, "consensus_distance", "epoch")], ["rate"], lambda rate: {"label": f"{rate:g}"})
+    drawn = some.curves(["consensus_distance"], ["rate"])
+    style.draw_curves(drawn, [(ax, "consensus_distance", "epoch")], ["rate"], lambda rate: {"label": f"{rate:g}"})
     assert ax.get_legend_handles_labels()[1] == ["1 (1 of 2 diverged)", "2 (1 of 1 diverged)"]
     shown = drawn.set_index("rate")[["mean", "low", "high", "runs", "diverged"]]
     assert shown.loc[1.0].tolist() == [2, 2, 2, 1, 1]
@@ -89,8 +90,8 @@ def test_a_curve_leaves_out_what_diverged() -> None:
     assert shown.loc[2.0].isna().sum() == 4
 
 
-def test_curves_and_last_values() -> None:
-    """A curve has the mean and range over runs at every step. Last values are averaged per index.
+def test_curves() -> None:
+    """A curve has the mean and range over runs at every step.
 
     Names of metrics can be split into columns.
     """
@@ -105,7 +106,6 @@ def test_curves_and_last_values() -> None:
         "runs": [2, 2],
     }
     assert SOME.curve("nothing", ["rate"]).empty
-    assert SOME.by_index("consensus_distance").loc[-1].tolist() == [3, 2, 4]
     assert frames({"a": [1.0]}, "x/y").parts("left", "right")[["left", "right"]].iloc[0].tolist() == ["x", "y"]
 
 

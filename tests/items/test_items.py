@@ -25,7 +25,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus, over_training
 from unlocked.items.table import Table
-from unlocked.papers.acid.items.methods import GRAPH_ROWS, named
+from unlocked.papers.acid.items.methods import named
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.report.build import build, context_of
@@ -46,9 +46,7 @@ ACID = {
     "items.strength.needs": STRENGTHS,
     "workers": [4],
     "largest": 4,
-    "rates": [1.0, 2.0],
     "straggler_workers": 4,
-    "horizon": 30,
     "engine_epochs": 1,
     "engine_workers": 3,
     "engine_stretch": 4,
@@ -66,15 +64,12 @@ ACID = {
     "learning_rates": [0.02, 0.05, 0.08],
     "training.data.train_limit": 600,
     "training.data.test_limit": 100,
-    "items.pure_gossip.needs": "[{grid: {study: averaging, method: [baseline, acid], graph: [ring, star], workers: 16,"
-    " quadratic.horizon: 30, evaluation.points: 20}}]",
     "regimes.conv": "{model.name: conv, optim.epochs: 1}",
     "regimes.conv_clipped": "{model.name: conv, optim.epochs: 1, optim.clip: 1.0}",
     "regimes.batch_norm": "{model.name: resnet18, model.width: 0.0625, optim.epochs: 0.1, evaluation.points: 1}",
 }
 FORWARD = {
     "widths": [0.03125, 0.0625],
-    "cost_width": 0.0625,
     "tangents": 2,
     "large.width": 0.03125,
     "adjustments": "[{when: {guess: [ntk, fixed_ntk, random], model.name: resnet18_16}, use: {measure.batches: 0}}]",
@@ -91,8 +86,11 @@ FORWARD = {
 SMALL = {"acid": ACID, "forward_gradient": FORWARD}
 ITEMS = {name: item for name, item in Plan("quick").items.items() if item.paper != CLAIMS}
 TWO_SEEDS = {
-    *("acid_figure_1", "acid_doubled_rate", "acid_ring_curves", "acid_table_4", "acid_engines"),
-    *("forward_gradient_accuracy_8_blocks", "forward_gradient_noise"),
+    "acid_figure_1",
+    "acid_stored_gradients",
+    "acid_table_4",
+    "acid_engines",
+    "forward_gradient_auxiliary_width",
 }
 OVERRIDES = ["seeds=[0,1]", *(f"{paper}.{key}={value}" for paper in SMALL for key, value in SMALL[paper].items())]
 OVERRIDES += [f"{item.paper}.items.{item.id}.seeds={1 + (name in TWO_SEEDS)}" for name, item in ITEMS.items()]
@@ -103,6 +101,14 @@ THINNING += ["{guess: ntk, auxiliary: [mlp, linear], item: [table_2, table_3, ta
 OVERRIDES += [f"forward_gradient.thinning=[{', '.join(f'{{when: {rule}}}' for rule in THINNING)}]"]
 TABLES = [name for name, item in ITEMS.items() if item.config.kind == "table"]
 FIGURES = [name for name in ITEMS if name not in TABLES]
+GRAPH_ROWS = {
+    "all-reduce": {"method": "allreduce"},
+    **{
+        f"async. baseline, {graph}": {"method": "baseline", "graph": graph}
+        for graph in ("complete", "exponential", "ring")
+    },
+    **{f"A²CiD², {graph}": {"method": "acid", "graph": graph} for graph in ("exponential", "ring")},
+}
 Files = dict[str, Path]
 Of = Callable[[str], Context]
 
@@ -246,28 +252,18 @@ def test_runs_log_what_wandb_plots(small: Plan, results: Path, tmp_path: Path) -
 
 def test_a_missing_record_is_one_line(small: Plan, tmp_path: Path) -> None:
     with pytest.raises(DataError, match="runs have no record in") as caught:
-        build(small.item("acid_doubled_rate"), small, tmp_path, tmp_path)
+        build(small.item("acid_figure_1"), small, tmp_path, tmp_path)
     assert "\n" not in str(caught.value)
-
-
-def test_thinned_items_say_so(small: Plan) -> None:
-    """The caption names the data that replace the paper's, and what the scale leaves out."""
-    for name in ("accuracy_8_blocks", "accuracy_16_blocks", "accuracy_imagenet32", "aligned_auxiliary"):
-        caption = small.caption(small.item(f"forward_gradient_{name}"))
-        assert caption.startswith("On scikit-learn digits (32 training images) in place of the paper's data")
-        assert "Thinned: " in caption
-    assert ": ResNet-18 without skips, 16 blocks, " in small.caption(small.item("forward_gradient_accuracy_16_blocks"))
-    assert "no second data set" in small.caption(small.item("forward_gradient_accuracy_imagenet32"))
 
 
 # Values of the A²CiD² paper
 
 
-@pytest.mark.parametrize("name", ["acid_doubled_rate", "acid_ring_curves"])
-def test_numbers_of_the_curves(built: dict[str, Files], of: Of, name: str) -> None:
+def test_numbers_of_the_curves(built: dict[str, Files], of: Of) -> None:
     """Every curve is the mean of its runs with their range, at every evaluation after the start."""
+    name = "acid_stored_gradients"
     curves = numbers_of(built[name]).groupby(["metric", "method", "rate"])
-    assert len(curves) == 6
+    assert len(curves) == 9
     for (metric, method, rate), rows in curves:
         history = of(name).frames.select(method=method, rate=rate, workers=4).history
         chosen = history[(history["metric"] == metric) & (history["step"] > 0)]
@@ -370,21 +366,8 @@ def test_training_times_follow_the_time_model(built: dict[str, Files]) -> None:
         assert numbers.loc[("asynchronous", n), "ours"] == pytest.approx(117_000 / n * 0.043 / 60, rel=0.01)
 
 
-def test_constants_of_the_graphs(built: dict[str, Files]) -> None:
-    """Figure and table have the constants that `topology` computes, and the table prints them correctly."""
-    drawn, table = (numbers_of(built[f"acid_{name}"]) for name in ("graphs", "graph_constants"))
-    assert (len(drawn), len(table)) == (6, 8 * 4)
-    for row in [*drawn.itertuples(), *table.query("workers == 16").itertuples()]:
-        chi1, chi2 = topology.chi(topology.build(row.graph, row.workers))
-        assert (row.chi1, row.chi2, row.root) == pytest.approx((chi1, chi2, (chi1 * chi2) ** 0.5), rel=1e-5)
-    shown = cells_of(Table.from_json(about(built["acid_graph_constants"])["table"])).loc[
-        "ring", ["χ₁ (n = 64)", "χ₂ (n = 64)", "χ₁ ~ n^"]
-    ]
-    assert shown.tolist() == ["207.67", "0.98", "2.00"]
-
-
 def test_tables_of_the_engines(built: dict[str, Files], of: Of) -> None:
-    """Communications per gradient follow from what the processes counted. Seconds are means over the runs."""
+    """Communications per gradient follow from what the processes counted."""
     rows = numbers_of(built["acid_engines"]).set_index(["method", "engine"])
     assert set(rows.index) == {(m, e) for m in ("baseline", "acid") for e in ("virtual", "processes")}
     assert (rows["runs"] == 2).all()
@@ -394,9 +377,6 @@ def test_tables_of_the_engines(built: dict[str, Files], of: Of) -> None:
     runs = of("acid_engines").frames.select(engine="processes", method="acid").runs
     wanted = (2 * runs["counts.communications"] / runs["counts.gradients"]).mean()
     assert rows.loc[("acid", "processes"), "per_gradient"] == pytest.approx(wanted, rel=1e-4)
-    measured = numbers_of(built["acid_training_time"]).query("model == 'measured'").set_index("method")["seconds"]
-    seconds = of("acid_training_time").frames.runs.groupby("method")["training_seconds"].mean()
-    pd.testing.assert_series_equal(measured.sort_index(), seconds, check_names=False, rtol=1e-4)
 
 
 def test_table_of_accuracies(built: dict[str, Files], of: Of) -> None:
@@ -447,18 +427,6 @@ def test_weaker_momenta_are_compared_with_the_baseline_of_the_same_seed(built: d
     assert row["accuracy"] == pytest.approx(100 * (one - other), abs=1e-4)
 
 
-def test_the_gain_is_that_over_the_baseline_with_the_same_gradient_times(built: dict[str, Files], of: Of) -> None:
-    rows = numbers_of(built["acid_length"]).set_index("variation")
-    frames = of("acid_length").frames
-    assert rows.index.tolist() == [0.1, 1]
-    for variation, row in rows.iterrows():
-        own = frames.select(clock__variation=variation)
-        assert row["gradients"] == own.runs["counts.gradients"].iloc[0] // 4
-        for column, metric in (("average", "test_accuracy"), ("single", "worker_test_accuracy_mean")):
-            ours, baseline = (own.select(method=method).column(metric).item() for method in ("acid", "baseline"))
-            assert row[column] == pytest.approx(100 * (ours - baseline), abs=1e-4)
-
-
 def test_the_whole_grid_of_learning_rates_is_shown(built: dict[str, Files], of: Of) -> None:
     rows = numbers_of(built["acid_learning_rate"])
     frames = of("acid_learning_rate").frames
@@ -470,31 +438,7 @@ def test_the_whole_grid_of_learning_rates_is_shown(built: dict[str, Files], of: 
     assert (synchronous["average"] == synchronous["workers"]).all()
 
 
-def test_predictions_stand_beside_simulations(built: dict[str, Files]) -> None:
-    rows = numbers_of(built["acid_strength_theory"])
-    assert set(rows["source"]) == {"theory", "simulation", "recommended"}
-    weakest = rows[rows["source"] == "theory"].groupby("own_optima")[["distance", "loss"]].first()
-    assert weakest.to_numpy() == pytest.approx(1)  # the weakest momentum is the baseline
-
-
 # Values of the forward-gradient paper
-
-
-def test_accuracy_is_that_of_the_runs(of: Of) -> None:
-    context = of("forward_gradient_accuracy_8_blocks")
-    table = made(context)
-    chosen = context.frames.select(target="global", guess="local", space="weight", averaged=True, auxiliary="linear")
-    values = chosen.rows("test_accuracy").groupby("run")["value"].last()
-    assert len(values) == 2
-    row = table.numbers.query("method == 'global target, local guess, weights' and auxiliary == 'linear'").iloc[0]
-    assert row["test_accuracy"] == pytest.approx(values.mean())
-    assert row["test_accuracy_deviation"] == pytest.approx(values.std())
-    cells = cells_of(table)
-    printed = cells.loc["global target, local guess, weights", "linear auxiliary"]
-    assert printed.startswith(f"{100 * values.mean():.1f} ± ")
-    assert table.rows[0][0] == "backpropagation"
-    assert len(set(table.rows[0][1:])) == 1  # without an auxiliary net, all columns have the same value
-    assert cells.loc["global target, NTK guess, weights", "cnn auxiliary"] == "–"
 
 
 @pytest.mark.parametrize(("number", "blocks"), [(2, 8), (7, 16)])
@@ -537,12 +481,6 @@ def test_the_papers_items_survive_a_method_that_diverged(of, tmp_path, name):
     ("name", "row", "column", "settings"),
     [
         ("acid_table_4", "all-reduce", "n = 4, ours", {"method": "allreduce", "workers": 4}),
-        (
-            "forward_gradient_noise",
-            "global target, random guess, weights",
-            "Gaussian",
-            {"target": "global", "space": "weight", "distribution": "gaussian"},
-        ),
     ],
 )
 def test_diverged_runs_are_shown(of: Of, name: str, row: str, column: str, settings: dict, tmp_path: Path) -> None:
@@ -564,13 +502,7 @@ def test_diverged_runs_are_shown(of: Of, name: str, row: str, column: str, setti
     assert f"{len(runs)} runs (2 diverged)" in (tmp_path / "table.md").read_text()
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        *("figure_1", "figure_3", "figure_4", "figure_5"),
-        *("doubled_rate", "narrow_ring", "complete_graph", "ring_curves", "larger_setting"),
-    ],
-)
+@pytest.mark.parametrize("name", ["figure_1", "figure_3", "figure_4", "figure_5", "narrow_ring"])
 def test_figures_survive_runs_without_a_curve(of: Of, name: str) -> None:
     """If all runs of a method diverged before the first evaluation, the figure is drawn without that curve."""
     context = of(f"acid_{name}")

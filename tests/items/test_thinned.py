@@ -28,7 +28,6 @@ ACID = {
     "large.epochs": 0.75,
     "points": 2,
     "disagreement": 16,
-    "deep_disagreement": 16,
     "regimes.mlp": "{model.name: mlp, model.width: 1}",
     "regimes.scale_model": "{data.train_limit: 1280, optim.epochs: 1, optim.warmup_epochs: 0, evaluation.points: 2}",
 }
@@ -58,7 +57,7 @@ def test_items_with_runs_of_their_own_are_drawn(scale: str, tmp_path: Path, monk
         f"{paper}_{item}"
         for paper, own in load_scale(scale).papers.items()
         for item, changes in own.items.items()
-        if "needs" in changes and item != "stability"  # it takes minutes to measure curvatures
+        if "needs" in changes
     ]
     plan = Plan(scale, OVERRIDES, {"wandb": "disabled"}, only=chosen)
     runner.train(list(plan.runs.values()), tmp_path / "results")

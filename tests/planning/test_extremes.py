@@ -62,7 +62,7 @@ REFUSED: list[dict[str, Any]] = [  # out of range, invalid, or more than the mac
     QUADRATIC | {"quadratic.horizon": 1e9},
     FORWARD | {"model.width": 64, "optim.batch_size": 1024},
 ]
-LISTS = ["forward_gradient.widths=[]", "forward_gradient.auxiliaries=[]", "acid.workers=[]", "seeds=[]"]
+LISTS = ["forward_gradient.widths=[]", "acid.workers=[]", "seeds=[]"]
 
 
 @pytest.mark.parametrize("asked", REFUSED, ids=str)

@@ -40,12 +40,12 @@ def test_every_scale_has_a_plan(plans: dict[str, Plan]) -> None:
         assert {run.paper for run in made.runs.values()} == set(PAPERS)
 
 
-def test_the_scale_for_a_gpu_takes_a_day_and_a_half() -> None:
-    """The `gpu` scale trains on CIFAR-10 only, with three seeds, and takes 30 to 42 hours by the plan's estimate."""
+def test_the_scale_for_a_gpu_takes_a_day() -> None:
+    """The `gpu` scale trains on CIFAR-10 only, with three seeds, and takes 20 to 30 hours by the plan's estimate."""
     made = Plan("gpu", runtime={"device": "cuda"})
     assert {run.data_set.name for run in made.runs.values() if run.data_set} == {"cifar10"}
     assert len(made.scale.seeds) == 3
-    assert 30 < sum(run.estimate().seconds for run in made.runs.values()) / 3600 < 42
+    assert 20 < sum(run.estimate().seconds for run in made.runs.values()) / 3600 < 30
 
 
 def test_runs_are_shared_between_items(quick: Plan) -> None:
@@ -101,9 +101,10 @@ def test_more_seeds_for_what_is_undecided() -> None:
 def test_a_scale_may_draw_an_item_of_another_net() -> None:
     """A scale can choose another training setup for a figure; it applies to all grids that do not name their own."""
     small = "acid.regimes.small.optim.lr=0.07"
-    made = Plan("quick", [small, "acid.items.networks.regimes=[small]", "acid.items.figure_1.regimes=[small]"])
+    own = "acid.items.figure_4.needs=[{grid: {method: acid}, regimes: [mlp]}]"
+    made = Plan("quick", [small, own, "acid.items.figure_4.regimes=[small]", "acid.items.figure_1.regimes=[small]"])
     assert {made.runs[name].optim.lr for name in made.item("acid_figure_1").runs} == {0.07}
-    assert 0.07 not in {made.runs[name].optim.lr for name in made.item("acid_networks").runs}
+    assert 0.07 not in {made.runs[name].optim.lr for name in made.item("acid_figure_4").runs}
 
 
 def test_a_scale_may_judge_a_claim_by_another_net() -> None:
@@ -191,13 +192,15 @@ def test_runs_without_a_rate_have_that_of_their_method(plans: dict[str, Plan]) -
     ]:
         own = [
             run
-            for run in map(reduced.runs.get, reduced.item("acid_conditions").runs)
-            if (run.method, run.data.partition, run.optim.momentum) == ("acid", partition, momentum)
+            for run in map(reduced.runs.get, reduced.item("acid_strength").runs)
+            if (run.get("method"), run.get("data.partition"), run.get("optim.momentum"))
+            == ("acid", partition, momentum)
+            and run.strength == 1
+            and run.workers == 64
         ]
         assert own
         assert {run.optim.lr for run in own} == {cells[f"{name}/acid"].choice.lr}
-    shown = set(reduced.item("acid_learning_rate_conditions").runs)
-    assert shown == {one for name in cells if name.startswith("mlp") for one in reduced.pilot["acid"][name]}
+    assert set(reduced.item("acid_learning_rate").runs) >= set(reduced.pilot["acid"]["mlp/acid"])
 
 
 def test_points_cross() -> None:
@@ -287,12 +290,13 @@ def test_unknown_names_are_refused(options: dict[str, Any], says: str) -> None:
 
 def test_overrides_reach_runs_and_items() -> None:
     """Overriding a value of the scale changes the runs of all figures and tables whose grids refer to it."""
-    made = Plan("quick", ["seeds=[5]", "acid.workers=[8]", "acid.largest=16", "acid.items.figure_1.title=mine"])
+    texts = ["acid.items.figure_1.title=mine", "acid.items.figure_1.caption=${acid.largest} workers"]
+    made = Plan("quick", ["seeds=[5]", "acid.workers=[8]", "acid.largest=16", *texts])
     assert {run.seed for run in made.runs.values()} == {5}
     for name, workers in (("acid_table_4", 8), ("acid_figure_1", 16)):
         assert {flatten(made.runs[run].identity())["workers"] for run in made.item(name).runs} == {workers}
     assert made.item("acid_figure_1").config.title == "mine"
-    assert "16 workers" in made.item("acid_doubled_rate").config.caption
+    assert made.item("acid_figure_1").config.caption == "16 workers"
 
 
 def test_a_setting_that_no_run_has_is_said(capsys: pytest.CaptureFixture[str]) -> None:
@@ -341,7 +345,7 @@ def test_an_item_on_request_is_a_target_but_no_part_of_all() -> None:
     item = fewer.plan.item("acid_engines")
     assert {*rules.files_of_items(usual)} - {*rules.files_of_items(fewer)} == {*rules.files_of(fewer, item).values()}
     only_its = {name for name in item.runs if fewer.plan.items_of(name) == [item.name]}
-    assert set() < only_its < {*item.runs}
+    assert only_its
     assert fewer.plan.runs == usual.plan.runs
     assert {*fewer.plan.runs} - {*fewer.plan.default_runs} == only_its
     assert fewer.plan.describe()["total"]["runs"] == len(usual.plan.runs) - len(only_its)

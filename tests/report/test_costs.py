@@ -8,6 +8,7 @@ from pathlib import Path
 import pandas as pd
 import pytest
 
+from scales import read_plan
 from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
@@ -74,8 +75,9 @@ def test_what_was_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Path) ->
     printed = capsys.readouterr()
     table = json.loads(printed.out)
     runs = pd.read_csv(ROOT / "paper_figures" / "reduced" / "runs.csv")
+    shown = runs[runs["run"].isin({run for item in read_plan("reduced").items.values() for run in item.runs})]
     everything = table.pop("everything")["share_minutes"]
-    assert everything == pytest.approx(runs["seconds"].sum() / 60)
+    assert everything == pytest.approx(shown["seconds"].sum() / 60)
     assert sum(row["share_minutes"] for row in table.values()) == pytest.approx(everything)
     assert f"shipped with this version, {len(runs)} runs" in printed.err
 

@@ -229,7 +229,7 @@ def test_what_is_missing_is_said(sources: Sources, page: str) -> None:
     """An item without files is shown as not built, with the number of its recorded runs."""
     missing = [name for name in sources.plan.items if name not in BUILT]
     assert page.count("Not built.") == len(missing)
-    computed, trained = (sources.plan.item(name) for name in ("acid_figure_7", "acid_quadratic"))
+    computed, trained = (sources.plan.item(name) for name in ("acid_figure_7", "acid_released_code"))
     assert show(computed, sources)["facts"] == {"Scale": "quick", "Runs": "none: computed without training"}
     assert show(trained, sources)["facts"]["Runs"] == f"0 of {len(trained.runs)} recorded"
 

@@ -15,7 +15,7 @@ from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
-from unlocked.report import _full_size, docs, docs_blocks, gallery, headline, html, html_images, overview
+from unlocked.report import _full_size, docs, docs_blocks, gallery, headline, html, html_images
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.tracking import reports
 
@@ -52,28 +52,7 @@ def test_what_is_quoted_is_current(sources):
     assert docs.list_stale(sources) == []
 
 
-def test_the_overview_measures_gaps_from_the_references_of_the_main_tables(sources):
-    """A line through a weaker backpropagation, as that of 16 blocks, would hide the gap of local guesses."""
-    references = (
-        headline.compare_acid(sources, 16)["all-reduce"],
-        dict(headline.compare_forward(sources))["backpropagation"],
-    )
-    figure = overview.draw_overview(overview.list_points(sources))
-    for ax, reference in zip(figure.axes, references, strict=True):
-        (line,) = (line for line in ax.lines if line.get_linestyle() == "--")
-        assert line.get_xy1() == pytest.approx((float(reference.cell.value), reference.accuracies.mean()), abs=1e-3)
-
-
-def test_the_overview_tells_gossip_on_different_graphs_apart(sources):
-    points = overview.list_points(sources).query("paper == 'acid'")
-    assert {"baseline, ring, n = 64", "baseline, complete, n = 64"} <= {*points["label"]}
-    assert not points.duplicated(["color", "marker"]).any()
-
-
 MEANS = [  # row of the manual; the shipped table with the same runs, and its row and column
-    ("all-reduce", "acid_batch_norm", "all-reduce", "n = 16, average"),
-    ("asynchronous baseline", "acid_batch_norm", "async. baseline", "n = 16, average"),
-    ("A²CiD²", "acid_batch_norm", "A²CiD²", "n = 16, average"),
     ("all-reduce", "acid_table_4", "all-reduce", "n = 64, ours"),
     ("asynchronous baseline", "acid_table_4", "async. baseline, ring", "n = 64, ours"),
     ("A²CiD²", "acid_table_4", "A²CiD², ring", "n = 64, ours"),
@@ -126,18 +105,6 @@ def test_the_readme_calls_reproduced_what_is_supported(verdicts):
         assert named == {*theirs.index[theirs["claim_verdict"].isin(refusals)]} - {"A5", "A13", "A14"}  # untrained
 
 
-def test_the_headline_has_no_mean_of_fewer_than_three_seeds(sources):
-    found = [*headline.compare_short(sources).values(), *(one for _, one in headline.compare_forward(sources))]
-    found += headline.compare_acid(sources, 64).values()
-    third = [run.id for one in found for run in one.runs if run.seed == 2]
-    fewer = replace(sources)
-    vars(fewer)["shipped_table"] = sources.shipped_table.drop(third)
-    means = {"acid": r"\|\d+\.\d\|", "forward_gradient": r"\|\d+\.\d ±"}  # most cells of gossip have one seed
-    for paper in PAPERS:
-        assert re.search(means[paper], docs_blocks.write_accuracies({"photographs": fewer}, paper))
-        assert not re.search(r"\|\d+\.\d", docs_blocks.write_headline({"photographs": fewer}, paper))
-
-
 def test_a_changed_result_is_found(sources, tmp_path):
     """Each file that shows a changed accuracy is out of date, and no other."""
     (tmp_path / "partial").symlink_to(FIGURES / "partial")
@@ -184,9 +151,3 @@ def test_a_gallery_in_another_folder_finds_its_files(sources, tmp_path):
     pictures = re.findall(r'<img src="([^"]+)"', out.read_text())
     assert pictures
     assert all((out.parent / unquote(name)).is_file() for name in pictures)
-
-
-def test_the_route_for_reviewers_has_all_its_methods(sources):
-    route = docs_blocks.plan_route(sources)
-    assert (*route,) == docs_blocks.ROUTE
-    assert all(run.id in sources.plan.runs for run, _, _ in route.values())

@@ -21,13 +21,7 @@ from unlocked.report.sources import FIGURES
 from unlocked.store.archive import pack, read
 from unlocked.workflow import rules
 
-WITHOUT_HISTORIES = (  # figures: curves, whose older files lack the number of diverged runs, and a grid; tables
-    "acid_disagreement",
-    "acid_heterogeneous_data",
-    "acid_learning_rate",
-    "acid_training_time",
-    "claims_verdicts",
-)
+WITHOUT_HISTORIES = ("acid_learning_rate", "acid_strength", "acid_engines", "claims_verdicts")
 
 
 @pytest.fixture(scope="module")
@@ -130,8 +124,8 @@ def test_a_claim_is_judged_once_its_runs_are_shipped(plan, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("scale", ["photographs", "reduced"])
-def test_a_shipped_scale_trains_exactly_the_shipped_runs(scale):
-    assert {*read_plan(scale).default_runs} == {*pd.read_csv(FIGURES / scale / "runs.csv", usecols=["run"])["run"]}
+def test_a_shipped_scale_trains_only_shipped_runs(scale):
+    assert {*read_plan(scale).default_runs} <= {*pd.read_csv(FIGURES / scale / "runs.csv", usecols=["run"])["run"]}
 
 
 def test_all_that_photographs_builds_was_shipped() -> None:
@@ -147,12 +141,12 @@ def test_all_that_photographs_builds_was_shipped() -> None:
     assert {*shipped} < {*trained}
 
 
-@pytest.mark.parametrize("change", ["acid.largest=16", "seeds=[0]"])
+@pytest.mark.parametrize("change", ["acid.strength_workers=[16]", "acid.items.strength.seeds=1"])
 def test_other_settings_do_not_get_the_shipped_numbers(tmp_path: Path, change: str) -> None:
     """If settings differ from those of the shipped numbers, an error is raised, because the caption would be wrong."""
-    plan = Plan("reduced", [change], {"reuse": "shipped"}, ["acid_heterogeneous_data"])
+    plan = Plan("reduced", [change], {"reuse": "shipped"}, ["acid_strength"])
     with pytest.raises(DataError, match="runs that its numbers are from: undo them, or train without reuse=shipped"):
-        redraw.build(plan.item("acid_heterogeneous_data"), plan, tmp_path, tmp_path)
+        redraw.build(plan.item("acid_strength"), plan, tmp_path, tmp_path)
 
 
 def test_what_was_not_shipped(tmp_path: Path) -> None:

@@ -106,7 +106,7 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
 
 def test_a_call_with_other_seeds_takes_nothing_out(tmp_path: Path) -> None:
     """The scale's table keeps the runs that other calls have added."""
-    both = Plan("quick", ["acid.workers=[4]", "acid.largest=4"], {"wandb": "disabled"}, ["acid_pure_gossip"])
+    both = Plan("quick", ["acid.workers=[4]", "acid.largest=4"], {"wandb": "disabled"}, ["acid_figure_1"])
     names = list(both.runs)
     runner.train([both.runs[names[0]], both.runs[names[-1]]], tmp_path)
     path = tmp_path / "quick" / "runs.csv"
@@ -114,7 +114,7 @@ def test_a_call_with_other_seeds_takes_nothing_out(tmp_path: Path) -> None:
     whole = Plan("quick", (), {"wandb": "disabled"})
     assert {names[0], names[-1]} <= {*whole.runs}
     runs_table.write(Sources(whole, tmp_path, tmp_path), path)
-    other = Plan("quick", ["seeds=[1]"], {"wandb": "disabled"}, ["acid_pure_gossip"])
+    other = Plan("quick", ["seeds=[1]"], {"wandb": "disabled"}, ["acid_figure_1"])
     runner.train([*other.runs.values()][:1], tmp_path)
     runs_table.write(Sources(other, tmp_path, tmp_path), path)
     assert len(pd.read_csv(path)) == 3

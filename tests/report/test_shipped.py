@@ -74,7 +74,7 @@ def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
     own = Sources(read_plan(scale), tmp_path, ONLY_SHIPPED)
     with_history = {name for name, one in own.mirrored.items() if len(one.history)}
-    listed = read_runs(own.table_of_runs)["history"]
+    listed = read_runs(own.table_of_runs)["history"].filter(own.plan.runs)
     assert with_history == {*listed.index}
     marks = Counter(sync.mark(one, own) for one in own.mirrored.values())
     first = [*own.finished, *own.load_unfinished(own.plan.runs)]
@@ -131,7 +131,7 @@ def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
     made = fake_sources(tmp_path)
     runs_table.write(made, made.table_of_runs)
     there = made.plan.item("acid_figure_1")
-    lost = made.plan.item("forward_gradient_width")
+    lost = made.plan.item("forward_gradient_learning_rate")
     for name in set(lost.runs) - set(there.runs):
         shutil.rmtree(folder_of(made.results, made.plan.runs[name]), ignore_errors=True)
     own = Sources(made.plan, made.results, made.figures)

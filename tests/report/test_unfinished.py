@@ -107,7 +107,7 @@ def test_long_runs_get_idle_cores(seeds, cores, threads, results):
     assert [*share_cores(choice, choice.runs, cores).threads.values()] == threads
 
 
-@pytest.mark.parametrize("name", ["acid_doubled_rate", "acid_conditions"])
+@pytest.mark.parametrize("name", ["acid_strength", "acid_released_code"])
 def test_an_item_that_waits_for_runs_says_so(sources, name):
     words = ["item", name, "--set", *SMALL, "--results", str(sources.results), "--figures", str(sources.figures)]
     assert cli.main(words) == 2

@@ -143,7 +143,7 @@ OWN_SCALE = """
 runs_per_job: 4
 acid:
   training: { owed: poisson, runtime: { execution: one_by_one }, data: { name: digits }, optim: { epochs: 6 } }
-  items: { figure_1: { needs: [{ grid: { workers: "${scale.acid.largest}" } }] } }
+  items: { figure_6: { needs: [{ grid: { workers: "${scale.acid.largest}" } }] } }
 forward_gradient:
   training: { norm: batch, evaluation: { workers: final }, data: { name: digits } }
 """
@@ -155,7 +155,7 @@ def test_own_scales_train_the_same(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
     (configs / "scales" / "mine.yaml").write_text(OWN_SCALE)
     monkeypatch.setattr(config, "CONFIGS", configs)
     plan = Plan("mine")
-    [run] = (plan.runs[name] for name in plan.item("acid_doubled_rate").runs)
+    [run] = (plan.runs[name] for name in plan.item("acid_figure_1").runs)
     assert (run.workers, run.optim.clip, run.runtime.execution) == (64, None, "loop")
     assert {run.model.init for run in plan.runs.values() if run.paper == "forward_gradient"} >= {"default"}
 

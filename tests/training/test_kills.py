@@ -21,7 +21,7 @@ from unlocked.store import record
 
 pytestmark = pytest.mark.faults
 
-ITEMS = ("acid_figure_1", "acid_quadratic")
+ITEMS = ("acid_figure_1", "acid_gap_to_allreduce")
 KINDS = ("everything", "Snakemake", "a job", "a fork", "the warm process")
 KILLS = int(os.environ.get("UNLOCKED_TEST_KILLS", "10"))
 

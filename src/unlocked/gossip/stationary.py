@@ -115,14 +115,6 @@ def stability_limit(spectrum: Spectrum, constants: Constants, momentum: float = 
     return low
 
 
-def averaging_decay(spectrum: Spectrum, constants: Constants) -> float:
-    """Return the rate at which the consensus distance of expected vectors decays if workers only average."""
-    _, averaging, mixing = dynamics(constants, Problem(0.0))
-    kept = np.outer(averaging, np.eye(len(averaging))[0])
-    drift = mixing - spectrum.values[1:, None, None] * kept
-    return float(-2 * np.linalg.eigvals(drift).real.max())
-
-
 def dynamics(constants: Constants, problem: Problem) -> tuple[Array, Array, Array]:
     """Return `E`, `c` and `N` for the entries of z that exist: x, x~ with gossip momentum, m with SGD momentum."""
     a = problem.curvature

@@ -136,8 +136,3 @@ class Frames:
         rows = self.history[self.history["metric"] == metric].sort_values("step", kind="stable")
         last = rows.groupby(["run", "index"])["value"].last().unstack("index")
         return last.reindex(self.runs.index).dropna(how="all")
-
-    def by_index(self, metric: str) -> pd.DataFrame:
-        """Return the last value of a metric for each index: mean, low and high over the runs that did not diverge."""
-        values = self.completed.last(metric)
-        return pd.DataFrame({"mean": values.mean(), "low": values.min(), "high": values.max()})

@@ -18,8 +18,6 @@ from matplotlib.axis import Axis
 from matplotlib.figure import Figure
 from matplotlib.ticker import FixedLocator, LogLocator, MaxNLocator, NullFormatter, NullLocator, PercentFormatter
 
-from unlocked.items.frames import Frames
-
 matplotlib.use("agg")
 
 COLUMN = 3.3  # inches: width of one column of a conference paper
@@ -51,7 +49,6 @@ BLACK = "#000000"
 ORANGE = "#E69F00"
 SKY = "#56B4E9"
 GREEN = "#009E73"
-YELLOW = "#F0E442"
 BLUE = "#0072B2"
 RED = "#D55E00"
 PURPLE = "#CC79A7"
@@ -162,14 +159,6 @@ def finish(figure: Figure) -> None:
         plain(ax.yaxis)
 
 
-def footer(figure: Figure, text: str) -> None:
-    """Add small print below everything else."""
-    finish(figure)
-    figure.draw_without_rendering()
-    lowest = figure.get_tightbbox().y0  # inches
-    figure.text(0.005, (lowest - 0.06) / figure.get_figheight(), text, fontsize=5, color="0.45", va="top")
-
-
 def curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:
     """Plot the column `mean` against x, and a band from `low` to `high`. `look` contains options of `Axes.plot`.
 
@@ -220,21 +209,3 @@ def draw_curves(
             data = own[(own["metric"] == metric) & own[x].notna()]
             if len(data) or "unfinished" not in own or own["unfinished"].isna().any():
                 curve(ax, data[x], data, options, band=band)
-
-
-def draw(
-    frames: Frames,
-    panels: Sequence[Panel],
-    by: Sequence[str],
-    look: Callable[..., dict[str, Any]],
-    *,
-    band: bool = True,
-) -> pd.DataFrame:
-    """Draw the curves of runs as `draw_curves` does. Returns the values drawn, in the format of `Frames.curves`.
-
-    This is the function for custom figures.
-    """
-    found = [frames.curves([metric], by, x) for _, metric, x in panels]
-    numbers = pd.concat(found, ignore_index=True)
-    draw_curves(numbers, panels, by, look, band=band)
-    return numbers

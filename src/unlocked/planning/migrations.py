@@ -7,12 +7,14 @@ What trainings wrote enters by `store.migrations`.
 
 from __future__ import annotations
 
+import copy
 import functools
 import re
 from collections.abc import Container, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from unlocked._utils.console import say
 from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -44,19 +46,34 @@ TRAINING: dict[str, dict[str, Any]] = {  # what 0.1.0 had where the papers' sett
     "acid": {"optim.clip": None},
     "forward_gradient": {"model.init": "default", "model.auxiliaries": "default"},
 }
-# By paper: today's names of the figures and tables that had another's number in scale files of formats 1 and 2.
+# By paper: the figures and tables whose numbers meant something else in formats 1 and 2. They are read as
+# `former_figure_1` and so on, and were removed.
 RENUMBERED = {
-    "acid": {
-        "figure_1": "doubled_rate",
-        "figure_3": "graphs",
-        "figure_4": "complete_graph",
-        "figure_5": "ring_curves",
-        "figure_6": "larger_setting",
-        "table_1": "time_scales",
-        "table_2": "graph_constants",
-        "table_3": "training_time",
-        "table_6": "larger_setting_statistics",
-    }
+    "acid": ("figure_1", "figure_3", "figure_4", "figure_5", "figure_6", "table_1", "table_2", "table_3", "table_6")
+}
+FORMER = "former_"
+REMOVED_ITEMS = {
+    "acid": (
+        *("doubled_rate", "graphs", "complete_graph", "ring_curves", "larger_setting", "time_scales"),
+        *("graph_constants", "training_time", "larger_setting_statistics", "networks", "conditions", "length"),
+        *("quadratic", "equivalent_rate", "pure_gossip", "exponents", "stragglers", "heterogeneous_data"),
+        *("learning_rate_conditions", "batch_norm", "disagreement", "strength_theory", "stability"),
+    ),
+    "forward_gradient": (
+        *("taxonomy", "accuracy_8_blocks", "accuracy_16_blocks", "accuracy_imagenet32", "noise", "aligned_auxiliary"),
+        *("auxiliary_cost", "hyperparameters", "alignment", "alignment_same_weights", "learning_curves", "norms"),
+        *("width", "estimator_error", "forward_mode_cost", "batchnorm_coupling"),
+    ),
+}
+REMOVED_SCALE_SETTINGS = {  # with their defaults, to which a scale file can refer
+    "acid.rates": [1.0, 2.0, 4.0],
+    "acid.deep_disagreement": 1024,
+    "acid.variations": [0.1, 0.5, 1.0],
+    "acid.horizon": 1000.0,
+    "forward_gradient.auxiliaries": ["cnn", "mlp", "linear"],
+    "forward_gradient.cost_width": 1.0,
+    "forward_gradient.large.auxiliaries": ["cnn", "mlp", "linear"],
+    "forward_gradient.large.guesses": ["ntk", "fixed_ntk", "local"],
 }
 # By paper: today's numbered items, each with the item of formats 1 and 2 that had its kind of runs. They follow that
 # item's `OF_RUNS`, so that a scale which replaced a data set there does not suddenly need it.
@@ -130,17 +147,27 @@ def refuse_removed(kind: type[Run], flat: Mapping[str, Any]) -> None:
 
 
 def renumber_items(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the values of a scale file with its changes to figures and tables under today's names of their content."""
-    if values.get("format", 1) not in (1, 2):
-        return dict(values)
-    own: dict[str, Any] = _renumber_references(values)
-    for paper, today in RENUMBERED.items():
-        if isinstance(part := own.get(paper), dict) and isinstance(items := part.get("items"), dict):
-            part["items"] = {today.get(name, name): changes for name, changes in items.items()}
+    """Prepare a scale file for overrides and references, which use today's numbers of figures and tables.
+
+    Removed settings to which the file refers get their former defaults.
+    """
+    is_renumbered = values.get("format", 1) in (1, 2)
+    scale: dict[str, Any] = _renumber_references(values) if is_renumbered else copy.deepcopy(dict(values))
+    for name, default in REMOVED_SCALE_SETTINGS.items():
+        if f"${{scale.{name}" in str(values):
+            *groups, key = name.split(".")
+            functools.reduce(lambda group, inner: group.setdefault(inner, {}), groups, scale).setdefault(key, default)
+    for paper in RENUMBERED if is_renumbered else ():
+        if isinstance(part := scale.get(paper), dict) and isinstance(items := part.get("items"), dict):
+            part["items"] = {_rename_item(paper, name): changes for name, changes in items.items()}
             for name, earlier in SAME_RUNS[paper].items():
                 if isinstance(changes := items.get(earlier), dict):
                     part["items"][name] = {key: changes[key] for key in OF_RUNS if key in changes}
-    return own
+    return scale
+
+
+def _rename_item(paper: str, name: str) -> str:
+    return FORMER + name if name in RENUMBERED.get(paper, ()) else name
 
 
 def _renumber_references(value: Any) -> Any:
@@ -152,18 +179,35 @@ def _renumber_references(value: Any) -> Any:
     if not isinstance(value, str):
         return value
     reference = r"(\$\{(?:scale\.)?(\w+)\.items\.)(\w+)"
-    return re.sub(reference, lambda found: found[1] + RENUMBERED.get(found[2], {}).get(found[3], found[3]), value)
+    return re.sub(reference, lambda match: match[1] + _rename_item(match[2], match[3]), value)
 
 
-def renumber_value(paper: str, value: Mapping[str, str]) -> dict[str, str]:
-    """Return a published value that a user added, with today's name of the table that has its row and column.
+def is_removed_item(paper: str, name: str) -> bool:
+    """Return whether a figure or table existed in an earlier release, and is gone."""
+    return name in REMOVED_ITEMS.get(paper, ()) or name in [FORMER + number for number in RENUMBERED.get(paper, ())]
 
-    Labels once named our data, as in `CIFAR-10 (ours: scikit-learn digits)`; they lose that part.
+
+def upgrade_values(path: Path, rows: Iterable[tuple[int, dict[str, str]]]) -> list[tuple[int, dict[str, str]]]:
+    """Convert the numbered rows of `configs/published/<paper>.csv`. One line names those of removed tables."""
+    paper = path.stem
+    upgraded = [(number, _upgrade_value(paper, value)) for number, value in rows]
+    if removed := sorted({value["item"] for _, value in upgraded if is_removed_item(paper, value["item"])}):
+        say(f"{path}: the values for these removed tables no longer have an effect: {', '.join(removed)}")
+    return [(number, value) for number, value in upgraded if value["item"] not in removed]
+
+
+def _upgrade_value(paper: str, value: dict[str, str]) -> dict[str, str]:
+    """Return a published value with today's labels, and with the name of the table that has them.
+
+    Labels once named our data, as in `CIFAR-10 (ours: scikit-learn digits)`, and had `AR-SGD` for all-reduce.
     """
+    labels = {
+        key: re.sub(r" \(ours: [^)]*\)", "", value[key]).replace("AR-SGD", "all-reduce") for key in ("row", "column")
+    }
     earlier = EARLIER_LABELS.get(paper, {}).get(value["item"])
-    if earlier and re.search(earlier, f"{value['row']} | {value['column']}"):
-        return {**value, "item": RENUMBERED[paper][value["item"]]}
-    return {**value, **{key: re.sub(r" \(ours: [^)]*\)", "", value[key]) for key in ("row", "column")}}
+    if earlier and re.search(earlier, " | ".join(labels.values())):
+        return value | {"item": FORMER + value["item"]}
+    return value | labels
 
 
 def upgrade_scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any], list[str]]:
@@ -173,32 +217,37 @@ def upgrade_scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any
     `runs_per_job` set the number of runs in a job, and values that are lists were wrapped in a second list. Only files
     of 0.1.0 have `runs_per_job`; to these, its defaults for trainings apply.
     """
-    own = check_format(values, where, SCALE_FORMAT)
-    is_first = own.pop("runs_per_job", None) is not None
-    idle = ["runs_per_job"] * is_first
+    scale = check_format(values, where, SCALE_FORMAT)
+    is_first = scale.pop("runs_per_job", None) is not None
+    idle = ["runs_per_job"] if is_first else []
     for key, paper in PAPERS.items():
         if is_first:
-            values = own.get(key) or {}
-            own[key] = {**values, "training": nest(TRAINING[key] | flatten(values.get("training") or {}))}
-        if isinstance(part := own.get(key), Mapping):
-            own[key], more = upgrade_scale_part(paper.scale, part, [other.scale for other in PAPERS.values()])
-            idle += [f"{key}.{name}" for name in more]
-    return own, idle
+            part = scale.get(key) or {}
+            scale[key] = {**part, "training": nest(TRAINING[key] | flatten(part.get("training") or {}))}
+        if not isinstance(part := scale.get(key), Mapping):
+            continue
+        scale[key], unused = _upgrade_group(paper.scale, part, "")
+        if isinstance(items := scale[key].get("items"), Mapping):
+            scale[key]["items"] = {name: items[name] for name in items if not is_removed_item(key, name)}
+            unused += [f"items.{name}" for name in items if is_removed_item(key, name)]
+        idle += [f"{key}.{name}" for name in unused]
+    return scale, idle
 
 
-def upgrade_scale_part(
-    cls: type[Settings], values: Mapping[str, Any], others: Iterable[type[Settings]]
-) -> tuple[dict[str, Any], list[str]]:
-    """Convert one paper's part of a scale. Returns its values, and the names of those that only `others` have."""
-    known = {spec.name: spec for spec in specs(cls)}
-    theirs = {spec.name: spec for other in others for spec in specs(other)}
-    idle = [name for name in values if name not in known and name in theirs]
+def _upgrade_group(kind: type[Settings], values: Mapping[str, Any], prefix: str) -> tuple[dict[str, Any], list[str]]:
+    """Convert a group in a paper's part of a scale. Returns its values, and the dotted names of those left out."""
+    known = {spec.name: spec for spec in specs(kind)}
+    accepted = {name.partition(".")[2] for name in REMOVED_SCALE_SETTINGS}
+    accepted = accepted.union(*(dotted(paper.scale) for paper in PAPERS.values()))
     kept = {}
+    idle = []
     for name, value in values.items():
-        if name in known and known[name].nested and isinstance(value, Mapping):
-            nested = [spec.kind for other in others for spec in specs(other) if spec.name == name]
-            kept[name], more = upgrade_scale_part(known[name].kind, value, nested)
-            idle += [f"{name}.{one}" for one in more]
-        elif name not in idle:
-            kept[name] = value[0] if isinstance(value, list) and [type(one) for one in value] == [list] else value
+        if name not in known and f"{prefix}{name}" in accepted:
+            idle.append(f"{prefix}{name}")
+        elif name in known and known[name].nested and isinstance(value, Mapping):
+            kept[name], more = _upgrade_group(known[name].kind, value, f"{prefix}{name}.")
+            idle += more
+        else:
+            is_wrapped = isinstance(value, list) and [type(entry) for entry in value] == [list]
+            kept[name] = value[0] if is_wrapped else value
     return kept, idle

@@ -92,12 +92,10 @@ def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
     """
     items = read_yaml(of)
     values = []
-    for number, cells in csv_reader.read_rows(path, "published values", COLUMNS, ("value", "deviation")):
-        cells = cells | {key: cells[key].replace("AR-SGD", "all-reduce") for key in ("row", "column")}  # its old label
+    rows = csv_reader.read_rows(path, "published values", COLUMNS, ("value", "deviation"))
+    for number, cells in migrations.upgrade_values(path, rows):
         try:
-            values.append(
-                migrations.renumber_value(path.stem, check_value({name: cells[name] for name in COLUMNS}, items))
-            )
+            values.append(check_value({name: cells[name] for name in COLUMNS}, items))
         except ValueError as error:  # includes SettingError
             raise DataError(f"{path}, line {number}: {error}") from None
     return tuple(values)

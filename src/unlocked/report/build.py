@@ -21,7 +21,6 @@ from unlocked.planning.plan import Item, Plan
 from unlocked.report._additions import add_methods
 from unlocked.report._pending import MissingRuns, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
-from unlocked.report.sources import load_existing_records as load_existing_records
 from unlocked.settings import flatten
 from unlocked.store.catalogue import can_draw
 

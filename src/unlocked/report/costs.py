@@ -56,12 +56,14 @@ def of_runs(sources: Sources) -> pd.DataFrame:
     """Return the same costs from the table of runs, without core minutes and the time spent on drawing."""
     took = sources.runs.runs[["wall_seconds", "memory_mb"]].set_axis(["s", "max_rss"], axis=1).assign(cpu_time=0.0)
     needs = {name: list(sources.runs_of(item).index) for name, item in sources.plan.default_items.items()}
+    took = took[took.index.isin(set().union(*needs.values()))]
     return by_item(took, needs).drop(columns="core_minutes")
 
 
 def by_kind(sources: Sources) -> pd.DataFrame:
-    """Return the number of runs, their median time and their core-hours for each kind of training."""
+    """Return the number of planned runs, their median time and their core-hours for each kind of training."""
     took = sources.runs.runs["wall_seconds"]
+    took = took[took.index.isin(sources.plan.runs)]
     seconds = took.groupby([kind_of_training(sources.plan.runs[name]) for name in took.index], sort=False)
     table = seconds.agg(["size", "median", "sum"]).assign(sum=seconds.sum() / 3600)
     return table.set_axis(["runs", "seconds of one (median)", "core-hours"], axis=1).rename_axis("what is trained")

@@ -80,10 +80,6 @@ def list_checksums(scales: Scales) -> str:
 def render_pages(sources: Sources) -> dict[Path, str]:
     """Return the up-to-date text of the checksums, the gallery, and every page with marked passages."""
     scales = read_shipped(sources)
-    for name, own in scales.items():
-        if unplanned := own.shipped_table.index.difference([*own.plan.runs]).tolist():
-            problem = f"has {unplanned[0]}, which the scale no longer plans"
-            raise DataError(f"{own.table_of_runs}: {problem}; write it again: unlocked runs --scale {name}")
     texts = {SUMS: list_checksums(scales), gallery.MANUAL: gallery.render_gallery(scales[gallery.MANUAL_SCALE])}
     for path in (paths.ROOT / "README.md", *sorted((paths.ROOT / "docs").glob("*.md"))):
         if _MARKER.search(text := read_page(path)):

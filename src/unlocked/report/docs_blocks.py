@@ -135,28 +135,23 @@ def _describe_theirs(paper: str) -> str:
     return f"full width, {read_yaml(CONFIGS / paper / 'training.yaml')['optim']['epochs']} epochs"
 
 
-def _tabulate_acid(sources: Sources, fewest: int) -> str:
-    """Return our accuracies on the ring beside the paper's. Means of fewer than `fewest` seeds are not shown.
-
-    If no cell of the paper's table has that many, the short trainings take its place.
-    """
+def _tabulate_acid(sources: Sources) -> str:
+    """Return our accuracies on the ring beside the paper's."""
     found = {workers: headline.compare_acid(sources, workers) for workers in headline.WORKERS}
-    found = {workers: own for workers, own in found.items() if any(len(one.runs) >= fewest for one in own.values())}
-    found = found or {min(headline.WORKERS): headline.compare_short(sources)}
-    shown = [one for own in found.values() for one in own.values() if len(one.runs) >= fewest]
+    shown = [one for own in found.values() for one in own.values() if one.runs]
     header = ["test accuracy (%)"]
     rows = [[label] for label in headline.ACID_METHODS]
     for workers, own in found.items():
         header += [f"{workers} workers, ours", "*published*"]
         for row, one in zip(rows, own.values(), strict=True):
-            row += [claims.FEW_SEEDS if 0 < len(one.runs) < fewest else one.ours, one.published]
+            row += [one.ours, one.published]
     setting = f"ResNet-18, ring of simulated workers. Ours: {_describe_ours(sources, shown)}{_count_seeds(shown)}"
     return f"{setting}. Published: {_describe_theirs('acid')}.\n\n{format_table(header, rows)}"
 
 
-def _tabulate_forward(sources: Sources, fewest: int) -> str:
-    """Return our accuracies in 8 blocks beside the paper's, for the methods with at least `fewest` seeds."""
-    found = [(label, one) for label, one in headline.compare_forward(sources) if len(one.runs) >= fewest]
+def _tabulate_forward(sources: Sources) -> str:
+    """Return our accuracies in 8 blocks beside the paper's."""
+    found = [(label, one) for label, one in headline.compare_forward(sources) if one.runs]
     shown = [one for _, one in found]
     guided = [run for one in shown for run in one.runs if run.get("guess") == "local"]
     is_narrow = any((run.get("model.auxiliary_width") or run.get("model.width")) < 1 for run in guided)
@@ -174,12 +169,9 @@ def _count_seeds(found: Iterable[Comparison]) -> str:
     return f", {' or '.join(str(count) for count in counts if count > 1)} seeds" + " (without ±: one)" * (1 in counts)
 
 
-TABULATE = {"acid": _tabulate_acid, "forward_gradient": _tabulate_forward}
-
-
 def write_accuracies(scales: Scales, paper: str) -> str:
     """Return a paper's main accuracies beside the published ones."""
-    return TABULATE[paper](scales[MANUAL_SCALE], 1)
+    return {"acid": _tabulate_acid, "forward_gradient": _tabulate_forward}[paper](scales[MANUAL_SCALE])
 
 
 @functools.cache
@@ -249,23 +241,15 @@ def write_agreement(scales: Scales) -> str:
     return format_table(["ranked by", "cells", "rank correlation", "clear orderings right"], rows)
 
 
-def _tabulate_parts(parts: Iterable[Part], *, published: bool) -> str:
+def _tabulate_parts(parts: Iterable[Part]) -> str:
     header = ["claim", "measured", "claimed", "effect [95 % interval]", "seeds", "verdict on the part"]
     rows = []
     for part in parts:
         name = f"{part['id']} {claims.KINDS[part['kind']]}".strip()
         effect = [part["claimed"], part["interval"], str(part["n"] or NONE), part["verdict"]]
         theirs = claims.format_printed_verdict(part)
-        rows.append(
-            [name, claims.label_part(part).removeprefix("· "), *effect, *[theirs and f"*{theirs}*"] * published]
-        )
-    return format_table([*header, *["*published*"] * published], rows)
-
-
-def write_effects(scales: Scales, scale: str, *names: str) -> str:
-    """Return some parts of claims, named like `A7.many`. Those that the scale does not have are left out."""
-    parts = {f"{name}.{part['part']}": part for name, own in read_claims(scales[scale]).items() for part in own}
-    return _tabulate_parts((parts[name] for name in names if name in parts), published=False)
+        rows.append([name, claims.label_part(part).removeprefix("· "), *effect, theirs and f"*{theirs}*"])
+    return format_table([*header, "*published*"], rows)
 
 
 def write_parts(scales: Scales, scale: str) -> str:
@@ -273,7 +257,7 @@ def write_parts(scales: Scales, scale: str) -> str:
     parts = [part for own in read_claims(scales[scale]).values() for part in own if part["verdict"] != claims.NOT_RUN]
     folder = f"{FROM_MANUAL}/{scale}/claims"
     links = f"[All parts, with their conditions]({folder}/verdicts.md); [a figure of the effects]({folder}/effects.png)"
-    return f"The parts that were run. {links}.\n\n{_tabulate_parts(parts, published=True)}"
+    return f"The parts that were run. {links}.\n\n{_tabulate_parts(parts)}"
 
 
 def count_parts(parts: list[Part]) -> str:
@@ -314,11 +298,10 @@ def write_claims(scales: Scales, kind: str) -> str:
 
 
 def write_costs(scales: Scales, scale: str) -> str:
-    """Return the run time of a scale's shipped runs, in total and by what was trained."""
-    runs = scales[scale].runs.runs
+    """Return the run time of the runs that a shipped scale trains, in total and by what is trained."""
     kinds = costs.by_kind(scales[scale])
     rows = [(kind, str(count), f"{median:.0f}", f"{hours:.1f}") for kind, count, median, hours in kinds.itertuples()]
-    total = f"{plural(len(runs), 'run')}, {runs['wall_seconds'].sum() / 3600:.1f} core-hours."
+    total = f"{plural(kinds['runs'].sum(), 'run')}, {kinds['core-hours'].sum():.1f} core-hours."
     return f"{total}\n\n{format_table([kinds.index.name, *kinds], rows)}"
 
 
@@ -344,7 +327,6 @@ WRITERS: dict[str, Callable[..., str]] = {  # by the first word of the marker
     "narrow_ring": _write_narrow_ring,
     "ring_setups": _write_ring_setups,
     "agreement": write_agreement,
-    "effects": write_effects,
     "parts": write_parts,
     "claims": write_claims,
     "costs": write_costs,

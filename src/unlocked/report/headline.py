@@ -109,12 +109,6 @@ def _find_ring_cells(sources: Sources, workers: int) -> dict[str, TableCell]:
     return {label: _find_cell(sources, "acid", {**own, "workers": workers}) for label, own in ACID_METHODS.items()}
 
 
-def compare_all(sources: Sources, paper: str) -> list[Comparison]:
-    """Return all of a paper's accuracies on CIFAR-10 for which we have one with ResNet-18."""
-    found = (_compare_cell(sources, cell) for cell in _list_cells(sources, paper))
-    return [one for one in found if len(one.accuracies)]
-
-
 def compare_acid(sources: Sources, workers: int) -> dict[str, Comparison]:
     """Return the methods on a ring of so many workers, by label, with the runs of the paper's table."""
     return {label: _compare_cell(sources, cell) for label, cell in _find_ring_cells(sources, workers).items()}
@@ -131,14 +125,6 @@ def compare_narrow_ring(sources: Sources) -> dict[str, Comparison]:
         if doubled:
             found[f"{label}, 2 com/∇"] = replace(compare_runs(sources, cell, doubled), their_note="1 com/∇")
     return found
-
-
-def compare_short(sources: Sources, changes: Mapping[str, Any] | None = None) -> dict[str, Comparison]:
-    """Return the methods on the small ring, by label, with the scale's short trainings and these changes to them."""
-    return {
-        label: compare_runs(sources, cell, build_runs(sources, "acid", {**cell.settings, **(changes or {})}))
-        for label, cell in _find_ring_cells(sources, min(WORKERS)).items()
-    }
 
 
 def compare_forward(sources: Sources) -> list[tuple[str, Comparison]]:

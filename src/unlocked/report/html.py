@@ -119,7 +119,12 @@ def list_of_runs(paper: str, sources: Sources) -> pd.DataFrame:
     status = (
         runs.column("status").astype(object).fillna(unfinished).fillna("not trained") + ", " + origin
     ).str.removesuffix(", ")
-    readers = [plan.items_of(name) if name in plan.runs else known.runs.at[name, "items"] for name in names]
+    readers = [
+        plan.items_of(name)
+        if name in plan.runs
+        else [item for item in known.runs.at[name, "items"] if item in plan.items]
+        for name in names
+    ]
     return pd.DataFrame({"Run": names, "Status": status, **took, "Items": readers})
 
 

@@ -11,7 +11,7 @@ import dataclasses
 import hashlib
 import math
 import zipfile
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -50,8 +50,15 @@ def group(run: Run) -> str:
 
 
 def table(sources: Sources) -> pd.DataFrame:
-    """Return one row per finished run, in the order of the plan."""
-    return _tabulate(sources.records, sources.plan)
+    """Return one row per finished run in the results, planned or not."""
+    return _tabulate(_load_all(sources), sources.plan)
+
+
+def _load_all(sources: Sources) -> list[Record]:
+    """Return the scale's records: the planned ones in the order of the plan, then the others."""
+    folders = {*(sources.results / sources.plan.scale.name).glob("*/*")} - {one.folder for one in sources.records}
+    others = (one for one in load_readable(sorted(folders)) if one.run.id == one.run_id)
+    return list({one.run_id: one for one in (*sources.records, *others)}.values())
 
 
 def _name_files(path: Path) -> tuple[Path, Path]:
@@ -89,7 +96,7 @@ def _is_repeatable(one: Record) -> bool:
 def write(sources: Sources, path: Path, small: bool = False) -> Path:
     """Write the table of runs, and a zip file with their records beside it.
 
-    If `path` is the usual place of the scale's table, rows and records of the existing files are kept for planned runs
+    If `path` is the usual place of the scale's table, rows and records of the existing files are kept for all runs
     that are not recorded here, and unfinished runs have only their histories. Elsewhere, all runs of the scale are
     written, also those that the plan lacks, with their checkpoints and weights; with `small`, in half precision and
     without the optimiser's momentum.
@@ -112,9 +119,7 @@ def _refuse_emptying(path: Path, sources: Sources) -> None:
 def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool) -> pd.DataFrame:
     """Pack all runs of the scale that are in the results, and return their table."""
     scale = sources.results / sources.plan.scale.name
-    folders = {*scale.glob("*/*")} - {one.folder for one in sources.records}
-    others = (one for one in load_readable(sorted(folders)) if one.run.id == one.run_id)
-    finished = {one.run_id: one for one in (*sources.records, *others)}
+    finished = {one.run_id: one for one in _load_all(sources)}
     begun = []
     for folder in sorted({file.parent.with_suffix("") for file in scale.glob("*/*/checkpoint-*.pt")}):
         if folder.name in finished and folder.name not in sources.catalogue.unfinished:
@@ -142,18 +147,19 @@ def _extend_table(sources: Sources, path: Path) -> pd.DataFrame:
     records = [*sources.records, *sources.load_unfinished(sources.plan.runs)]
     rows = _tabulate(records, sources.plan)
     whole = dataclasses.replace(sources, plan=Plan(sources.plan.scale.name)) if sources.plan.overrides else sources
-    places = {name: place for place, name in enumerate({**whole.plan.runs, **sources.plan.runs})}
+    planned = {**whole.plan.runs, **sources.plan.runs}
+    places = defaultdict(lambda: len(planned), {name: place for place, name in enumerate(planned)})  # others last
     if tables := _shipped.list_tables(sources.figures, sources.plan.scale):
         earlier = pd.concat(map(read_runs, tables)).sort_values(
             "status", key=lambda own: own != UNFINISHED, kind="stable"
         )
         earlier = earlier.reset_index().drop_duplicates("run", keep="last")
-        earlier = earlier[earlier["run"].isin(places) & ~earlier["run"].isin(rows["run"])]
+        earlier = earlier[~earlier["run"].isin(rows["run"])]
         readers = [whole.plan.items_of(name) or sources.plan.items_of(name) for name in earlier["run"]]
         earlier["items"] = [*map(" ".join, readers)]
         rows = pd.concat([rows, earlier]) if len(earlier) else rows
         records = [*whole.records, *records]
-    packed = [one for pack in sources.packs for one in archive.read_as_trained(pack, sources.results, places)]
+    packed = [one for pack in sources.packs for one in archive.read_as_trained(pack, sources.results)]
     before = {one.run_id: one for one in sorted(packed, key=lambda one: not one.unfinished)}
     after = sorted((before | {one.run_id: one for one in records}).values(), key=lambda one: places[one.run_id])
     packs = _shipped.list_packs(path)
@@ -162,7 +168,7 @@ def _extend_table(sources: Sources, path: Path) -> pd.DataFrame:
     elif new := [one for one in after if not _is_same(one, before.get(one.run_id))]:  # git would keep every version
         number = int(packs[-1].stem.partition("-")[2] or 1) + 1
         archive.pack(new, path.with_name(f"{path.stem}-{number:03}.zip"))
-    return rows.sort_values("run", key=lambda names: names.map(places))
+    return rows.sort_values("run", key=lambda names: names.map(places), kind="stable")
 
 
 def _is_same(one: Record, other: Record | None) -> bool:

@@ -125,7 +125,7 @@ def read_stored_runs(path: Path) -> pd.DataFrame:
         versions=rows[["python", "torch"]].to_dict("records"),
         data_source=[DATASETS[name].title if name in DATASETS else "none" for name in names],
         diverged=rows["status"] == "diverged",
-        items=rows["items"].str.split(),
+        items=rows["items"].fillna("").str.split(),
         origin=origin(path),
         **{"runtime.device": rows["device"], "data.name": names},
     )

@@ -12,25 +12,17 @@ import pytest
 from unlocked.gossip.topology import GRAPHS, Graph
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.papers.acid.items import comparisons, figures, paper_tables, tables
+from unlocked.papers.acid.items import comparisons, paper_tables
 
 WHEEL = Graph("wheel", lambda workers, _seed: nx.wheel_graph(workers), 4, lambda workers: "")
-CUBE = Graph("cube", WHEEL.build, 8, lambda workers: "" if workers in (8, 27, 64) else "must be a third power")
 
 
 @pytest.fixture(autouse=True)
 def wheel() -> Iterator[None]:
-    """Register two new graphs, and restore the registry with its order after the test.
-
-    All other graphs but two are removed meanwhile, because the constants of large graphs take long to compute.
-    """
-    shipped = dict(GRAPHS)
-    for name in {*GRAPHS} - {"complete", "ring"}:
-        del GRAPHS[name]
-    GRAPHS.update(wheel=WHEEL, cube=CUBE)
+    """Register a new graph for the test."""
+    GRAPHS["wheel"] = WHEEL
     yield
-    GRAPHS.clear()
-    GRAPHS.update(shipped)
+    del GRAPHS["wheel"]
 
 
 def context() -> Context:
@@ -45,9 +37,8 @@ def context() -> Context:
     return Context("acid_table_4", "", "", "quick", Frames(runs, pd.DataFrame(columns=["run", "metric"])))
 
 
-@pytest.mark.parametrize("table", [paper_tables.table_4, tables.heterogeneous_data])
-def test_tables_by_graph_have_a_row_for_it(table) -> None:
-    rows = {row[0]: row[1] for row in table(context()).rows}
+def test_the_table_by_graph_has_a_row_for_it() -> None:
+    rows = {row[0]: row[1] for row in paper_tables.table_4(context()).rows}
     assert rows["async. baseline, ring"] == "20.0"
     assert rows["async. baseline, wheel"] == "30.0"
     assert rows["A²CiD², ring"] == "50.0"
@@ -72,11 +63,3 @@ def test_methods_side_by_side_are_those_on_the_ring_unless_they_name_a_graph() -
     }
     looks = [comparisons.look_of(label) for label in rows]
     assert len({(str(look["color"]), str(look.get("linestyle", "-"))) for look in looks}) == len(rows)
-
-
-def test_constants_are_shown_where_there_is_the_number_of_workers() -> None:
-    """A graph that does not exist for all numbers of workers is left out with a note; the others are still shown."""
-    table = tables.graph_constants(context())
-    assert [row[0] for row in table.rows] == ["complete", "ring", "wheel"]
-    assert any("cube: does not exist for all" in note for note in table.notes)
-    assert figures.graphs(context()).numbers["graph"].tolist() == ["complete", "ring", "wheel"]

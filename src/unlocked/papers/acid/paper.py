@@ -78,7 +78,7 @@ class Large(Settings):
 
 
 def by_network() -> dict[str, Any]:
-    """Return the training setups of the networks that figures and tables compare, at the papers' size."""
+    """Return the training setups of the networks that claims compare, at the papers' size."""
     conv = {"model.name": "conv", "model.width": 4}
     return {
         "mlp": {"model.name": "mlp", "model.width": 8},
@@ -109,14 +109,7 @@ class AcidScale(PaperScale):
         above=0,
         most=1e6,
     )
-    rates: tuple[float, ...] = setting(
-        (1.0, 2.0, 4.0),
-        "communication rates of the baseline, with which A²CiD² is compared",
-        above=0,
-        most=1e6,
-        nonempty=True,
-    )
-    partitions: tuple[str, ...] = setting(PARTITIONS, "data partitions that figures and tables compare", nonempty=True)
+    partitions: tuple[str, ...] = setting(PARTITIONS, "data partitions in `acid_strength`", nonempty=True)
     learning_rates: tuple[float, ...] = setting(
         (0.025, 0.05, 0.1, 0.2, 0.4),
         "learning rates that figures compare, if the scale has no learning-rate sweep",
@@ -126,7 +119,7 @@ class AcidScale(PaperScale):
     )
     strengths: tuple[float, ...] = setting(
         (1.0, 0.25, 0.0625, 0.015625),
-        "strengths of the momentum that figures compare",
+        "strengths of the momentum in `acid_strength`",
         above=0,
         most=1e6,
         nonempty=True,
@@ -136,7 +129,7 @@ class AcidScale(PaperScale):
     )
     strength_workers: tuple[int, ...] = setting(
         (16, 64),
-        "numbers of workers in `acid_strength`, `acid_length` and `acid_batch_norm`",
+        "numbers of workers in `acid_strength`",
         least=2,
         most=1_000_000,
         nonempty=True,
@@ -147,33 +140,14 @@ class AcidScale(PaperScale):
         least=1,
         most=MOST,
     )
-    deep_disagreement: int = setting(1024, "the same for the network with BatchNorm", least=1, most=MOST)
     points: int = setting(
         20, "number of evaluations in runs that measure the effect of the workers' differences", least=1, most=100_000
     )
-    straggler_workers: int = setting(16, "number of workers in `acid_stragglers`", least=1, most=1_000_000)
-    variations: tuple[float, ...] = setting(
-        (0.1, 0.5, 1.0),
-        "coefficients of variation of gradient durations in `acid_stragglers`",
-        above=0,
-        most=100,
-        nonempty=True,
-    )
+    straggler_workers: int = setting(16, "number of workers on the ring of claim A5", least=1, most=1_000_000)
     slow_factors: tuple[float, ...] = setting(
-        (2.0, 4.0), "factors by which one worker is slowed down in `acid_stragglers`", least=1, most=1e6, nonempty=True
+        (2.0, 4.0), "claim A5 slows one worker down by the last of these factors", least=1, most=1e6, nonempty=True
     )
-    horizon: float = setting(
-        1000.0,
-        "length of runs without a network (averaging, quadratic problem), in mean gradient durations",
-        above=0,
-        most=1e9,
-    )
-    engine_workers: int = setting(
-        4,
-        "number of workers in `acid_engines` and in the measured part of `acid_training_time`",
-        least=2,
-        most=1_000_000,
-    )
+    engine_workers: int = setting(4, "number of workers in `acid_engines`", least=2, most=1_000_000)
     engine_epochs: float = setting(1.0, "number of epochs of these runs", above=0, most=1e6)
     engine_stretch: float = setting(
         1.0,

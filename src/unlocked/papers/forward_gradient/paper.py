@@ -58,12 +58,6 @@ class Large(Settings):
 
     data: str = setting("imagenet32", "data set of the larger training setup (ImageNet32 in the paper)")
     width: float = setting(1.0, "larger setup: factor on the number of channels", above=0, most=64)
-    auxiliaries: tuple[str, ...] = setting(
-        ("cnn", "mlp", "linear"), "larger setup: kinds of auxiliary nets", nonempty=True
-    )
-    guesses: tuple[str, ...] = setting(
-        ("ntk", "fixed_ntk", "local"), "larger setup: guesses from auxiliary nets", nonempty=True
-    )
 
 
 @dataclass(frozen=True)
@@ -71,15 +65,8 @@ class ForwardScale(PaperScale):
     """A scale's settings for the figures and tables of this paper."""
 
     auxiliary: str = setting("cnn", "kind of auxiliary nets in figures and tables that have only one")
-    auxiliaries: tuple[str, ...] = setting(
-        ("cnn", "mlp", "linear"), "kinds of auxiliary nets in the tables of accuracy", nonempty=True
-    )
     widths: tuple[float, ...] = setting(
-        (0.25, 0.5, 1.0),
-        "network widths in `forward_gradient_width` and `forward_gradient_estimator_error`",
-        above=0,
-        most=64,
-        nonempty=True,
+        (0.25, 0.5, 1.0), "network widths that claim B14 compares at `quick`", above=0, most=64, nonempty=True
     )
     learning_rates: tuple[float, ...] = setting(
         (0.005, 0.01, 0.02, 0.05, 0.1, 0.2),
@@ -88,7 +75,6 @@ class ForwardScale(PaperScale):
         most=1e6,
         nonempty=True,
     )
-    cost_width: float = setting(1.0, "width of the network on which forward mode is timed", above=0, most=64)
     tangents: int = setting(
         64, "maximum number of random guesses that are averaged to measure the estimator's error", least=1, most=100_000
     )

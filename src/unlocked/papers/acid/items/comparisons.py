@@ -1,8 +1,4 @@
-"""Figures on A²CiD² that are not in the paper.
-
-They show the effects of the learning rate, of a weaker momentum and of the length of the training, and the cost of
-differences between workers.
-"""
+"""Our figures on the learning rate of A²CiD² and on the strength of its momentum."""
 
 from __future__ import annotations
 
@@ -38,7 +34,6 @@ from unlocked.vision import networks
 
 POINTS = 16  # percentage points of accuracy below the best value that are shown
 NO_RATE = -0.07  # height of marks for learning rates at which all runs diverged: below the axis
-fraction = format_fraction  # its earlier name
 
 Look = dict[str, Any]  # options of `Axes.plot`
 ON_RING = {"method": "baseline", "graph": "ring"}
@@ -52,16 +47,8 @@ WEAKER = f"{NAMES['acid']}, c = "
 MARKERS = ("o", "D", "s", "^")  # of A²CiD² at strengths 1, 1/4, 1/16 and 1/64
 
 
-EARLIER = {  # labels in CSV files of earlier versions, and today's labels
-    "baseline, complete graph": COMPLETE,
-    **{f"baseline, {rate:g} com/∇": named("baseline", rate) for rate in (1.0, 2.0)},
-    f"{WEAKER}1": NAMES["acid"],
-}
-
-
 def look_of(label: str) -> Look:
     """Return the style in which a method is drawn, from its label in `compared`. Weaker A²CiD² has a lighter colour."""
-    label = EARLIER.get(label, label)
     if label in FIXED:
         return FIXED[label][1] | {"label": label}
     method, _, title = label.rpartition(", ")
@@ -182,33 +169,6 @@ def learning_rate(numbers: pd.DataFrame, _: Context) -> Canvas:
     return figure
 
 
-def rates_by_condition(context: Context) -> pd.DataFrame:
-    """Return the accuracy of the averaged model and of single workers by learning rate, partition and SGD momentum."""
-    frames = with_both_accuracies(context.frames)
-    tables = []
-    partitions = [name for name in PARTITION_NAMES if name in frames.values("data.partition")]
-    for momentum, partition in itertools.product(sorted(frames.values("optim.momentum"), reverse=True), partitions):
-        own = frames.select(**{"optim.momentum": momentum, "data.partition": partition})
-        tables.append(by_rate(own, "average", "workers", momentum=momentum, partition=partition))
-    return pd.concat(tables)
-
-
-@drawn_from(rates_by_condition)
-def learning_rate_conditions(numbers: pd.DataFrame, _: Context) -> Canvas:
-    """Draw one row of panels with SGD momentum and one without, with a column for each partition."""
-    momenta, partitions = (numbers[name].unique() for name in ("momentum", "partition"))
-    figure, axes = style.new(len(momenta), len(partitions), height=2.4 * len(momenta), squeeze=False, sharey="row")
-    for row, momentum in zip(axes, momenta, strict=True):
-        for ax, partition in zip(row, partitions, strict=True):
-            against_the_rate(ax, numbers[(numbers["momentum"] == momentum) & (numbers["partition"] == partition)])
-            with_momentum = f"SGD momentum {momentum:g}" if momentum else "no SGD momentum"
-            ax.set(title=f"{PARTITION_NAMES[partition]}, {with_momentum}", xlabel="base learning rate")
-        row[0].set_ylabel("test accuracy (%)")
-        near_the_best(row)
-    style.shared_legend(figure, 3)
-    return figure
-
-
 MEASURES = {  # in the figure on strength: axis label, and whether it is a ratio to the baseline
     "distance": ("consensus distance\n/ baseline", True),
     "loss": ("loss difference\n/ baseline", True),
@@ -266,7 +226,7 @@ def strength(numbers: pd.DataFrame, _: Context) -> Canvas:
             draw_strengths(column, own.assign(x=own["strength"].map(values.index, na_action="ignore").fillna(-1)), look)
         column[0].set_title(title.replace(", ", ",\n"))
         column[-1].set(xlabel="strength c of A²CiD²", xticks=range(-1, len(values)))
-        column[-1].set_xticklabels(["twice\nthe rate", *map(fraction, values)])
+        column[-1].set_xticklabels(["twice\nthe rate", *map(format_fraction, values)])
         column[-1].tick_params(axis="x", pad=8)  # leaves room for the crosses
     for row, (name, ratio) in zip(axes, MEASURES.values(), strict=True):
         row[0].set_ylabel(name)
@@ -303,85 +263,3 @@ def draw_strengths(axes: Sequence[Axes], own: pd.DataFrame, look: Look) -> None:
         ax.plot(weaker["x"], weaker[key], linewidth=1.0, **look)
         smaller = own[own["smaller"]]
         ax.plot(smaller["x"], smaller[key], "o", markersize=3, mfc="white", color=look["color"], zorder=3)
-
-
-GAINS = {"average": "test_accuracy", "single": "worker_test_accuracy_mean"}  # metrics of which gains are shown
-TIMES: dict[bool, tuple[str, Look]] = {  # name and style of gradient times, by whether their variation is below 1
-    True: ("nearly equal", {"linestyle": "-"}),
-    False: ("exponential", {"linestyle": "--", "mfc": "white"}),
-}
-
-
-def gains(context: Context) -> pd.DataFrame:
-    """Return the accuracy of A²CiD² minus that of the baseline with the same seed, in percentage points.
-
-    There is one row per number of workers, variation of gradient times, and number of gradients per worker.
-    """
-    runs = context.frames.runs
-    frames = context.frames.assign(gradients=runs["counts.gradients"] // runs["workers"])
-    runs = frames.runs
-    same = ["workers", "clock.variation", "gradients"]
-    known = reference(runs, runs["method"] == "baseline", same, list(GAINS.values()))
-    gained = frames.assign(**{key: 100 * (runs[metric] - known[metric]) for key, metric in GAINS.items()})
-    table = gained.select(method="acid").summary(same, *GAINS).rename(columns={"clock.variation": "variation"})
-    return table.sort_values(["workers", "variation", "gradients"])
-
-
-@drawn_from(gains)
-def length(numbers: pd.DataFrame, _: Context) -> Canvas:
-    """Draw one panel for the averaged model and one for single workers, with a colour for each number of workers."""
-    figure, axes = style.new(1, 2, height=2.4, sharey=True)
-    for place, ((n, variation), own) in enumerate(numbers.groupby(["workers", "variation"])):
-        times, look = TIMES[variation < 1]
-        x = own["gradients"] * 1.02**place  # shifted, so that error bars do not overlap
-        look = look | {"color": color_of_size(n)}
-        for ax, key in zip(axes, GAINS, strict=True):
-            points(ax, x, own, key, 1, **look, label=f"n = {n}, {times} gradient times")
-    style.panel(axes, ["average of all workers", "single workers"])
-    for ax in axes:
-        ax.axhline(0.0, color="0.6", linewidth=0.8)
-        ax.set(xscale="log", xlabel="gradients of a worker")
-        style.log_ticks(ax, sorted(numbers["gradients"].unique()))
-    axes[0].set_ylabel("A²CiD² $-$ baseline (points)")
-    style.shared_legend(figure, 2)
-    return figure
-
-
-COSTS = {
-    "consensus_distance": "consensus distance",
-    "loss_difference": "loss difference",
-    "disagreement_hessian": "its Hessian part",
-    "disagreement_gauss_newton": "its Gauss-Newton part",
-}
-LEAST_LOSS = 1e-3  # below this value the axis is linear, because differences can be negative
-
-
-def disagreements(context: Context) -> pd.DataFrame:
-    """Return the curves of `COSTS` for every method and training setup."""
-    tables = [
-        frames.select(**case).curves(list(COSTS), ["method"]).assign(regime=title, row=label)
-        for title, frames in by_regime(context.frames).items()
-        for label, case in compared(frames).items()
-    ]
-    return pd.concat(tables)
-
-
-@drawn_from(disagreements)
-def disagreement(numbers: pd.DataFrame, _: Context) -> Canvas:
-    regimes = dict(list(numbers.groupby("regime", sort=False)))
-    figure, axes = style.new(len(regimes), len(COSTS), height=2.0 * len(regimes), squeeze=False)
-    for row, (title, own) in zip(axes, regimes.items(), strict=True):
-        panels = [(ax, metric, "epoch") for ax, metric in zip(row, COSTS, strict=True)]
-        style.draw_curves(own, panels, ["row"], lambda label: look_of(label) | {"marker": "", "linewidth": 1.1})
-        row[0].set(ylabel=title, yscale="log")
-        for ax, name in zip(row, COSTS.values(), strict=True):
-            ax.set_title(name)
-        for ax in row[1:]:  # the losses have the same unit, and can be negative
-            ax.sharey(row[1])
-            ax.axhline(0.0, color="0.6", linewidth=0.8)
-        row[1].set_yscale("symlog", linthresh=LEAST_LOSS)
-        row[1].autoscale(axis="y")
-    for ax in axes[-1]:
-        ax.set_xlabel("epochs")
-    style.shared_legend(figure, 3)
-    return figure

@@ -11,11 +11,9 @@ import numpy as np
 import pandas as pd
 from matplotlib.colors import LinearSegmentedColormap
 
-from unlocked.errors import SettingError
 from unlocked.gossip import topology
 from unlocked.gossip.topology import GRAPHS
 from unlocked.items import style
-from unlocked.items.frames import Frames
 
 NAMES = {"allreduce": "all-reduce", "baseline": "async. baseline", "acid": "A²CiD²"}
 COLORS = {"allreduce": style.BLACK, "baseline": style.BLUE, "acid": style.RED}
@@ -28,9 +26,6 @@ PARTITION_NAMES = {"iid": "iid", "dirichlet": "Dirichlet", "label_sorted": "labe
 Cases = Mapping[str, Mapping[str, Any]]  # settings that select the runs of a row, by the row's label
 TIMES = {0.5: "half", 1.0: "", 2.0: "twice"}  # by communication rate: the word before `the communication`
 DASHES = {0.5: ":", 1.0: "-", 2.0: "--"}
-
-
-FITTED = (16, 64, 256, 1024)  # numbers of workers over which exponents are fitted: all graphs exist for them
 
 
 def shades(method: str, count: int) -> list[Any]:
@@ -76,19 +71,6 @@ def chi(graph: str, workers: int) -> tuple[float, float]:
     return topology.chi(topology.build(graph, workers))
 
 
-def graphs_of(sizes: Iterable[int]) -> list[str]:
-    """Return the names of the graphs that exist for all of these numbers of workers."""
-
-    def exists(name: str, workers: int) -> bool:
-        try:
-            topology.check(name, workers)
-        except SettingError:
-            return False
-        return True
-
-    return [name for name in GRAPHS if all(exists(name, workers) for workers in sizes)]
-
-
 def constants(graphs: Iterable[str], sizes: Sequence[int]) -> pd.DataFrame:
     """Return chi1, chi2 and `root` = sqrt(chi1 chi2), with one row per graph and number of workers."""
     rows = [(name, n, *chi(name, n)) for name, n in itertools.product(graphs, sizes)]
@@ -120,31 +102,3 @@ TITLES: dict[str, Callable[[Any], str]] = {  # how a row's label shows the value
     "graph": lambda name: GRAPHS[name].title,
     "rate": lambda rate: f"{rate:g} com/∇",
 }
-
-
-def rows(setting: str, *values: tuple[str, Any]) -> dict[str, dict[str, Any]]:
-    """Return table rows by label: for each (method, value of `setting`), the settings that select its runs."""
-    title = TITLES[setting]
-    return {f"{NAMES[method]}, {title(value)}": {"method": method, setting: value} for method, value in values}
-
-
-def with_others(known: Cases, setting: str, frames: Frames) -> Cases:
-    """Add a row for each method and value of `setting` that `known` lacks, e.g. for runs with a user-defined graph."""
-    cases = [tuple(case.values()) for case in known.values()]
-    there = frames.select(method=["baseline", "acid"]).runs
-    others = there[["method", setting]].drop_duplicates().itertuples(index=False, name=None) if len(there) else ()
-    return {**known, **rows(setting, *(case for case in others if case not in cases))}
-
-
-# The files in `configs/published/` refer to these labels.
-GRAPH_ROWS = {NAMES["allreduce"]: {"method": "allreduce", "graph": None}} | rows(
-    "graph",
-    ("baseline", "complete"),
-    ("baseline", "exponential"),
-    ("acid", "exponential"),
-    ("baseline", "ring"),
-    ("acid", "ring"),
-)
-RATE_ROWS = {NAMES["allreduce"]: {"method": "allreduce", "rate": None}} | rows(
-    "rate", *itertools.product(("baseline", "acid"), (1.0, 2.0))
-)

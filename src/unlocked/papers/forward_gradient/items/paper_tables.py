@@ -31,7 +31,7 @@ def table_1(_: Context) -> Table:
     notes = (
         "Backward-unlocked: a block is updated without a backward pass through the later blocks, but after their "
         "forward pass. Update-unlocked: it waits for neither.",
-        "The paper's classification; nothing is measured. The figure forward_gradient_forward_mode_cost has costs.",
+        "The paper's classification; nothing is measured.",
     )
     return Table.of_texts(pd.DataFrame(rows, columns=["guess", "target", "unlocking", "computed"]), notes=notes)
 
