@@ -422,7 +422,8 @@ def test_gossip_with_a_generated_model_and_rule_equals_plain_torch(seed, tiny_ru
             vector_to_parameters(before + move + weight * (move - moves[i]), nets[i].parameters())
             steps[i], moves[i] = steps[i] + 1, move
     torch.testing.assert_close(training.engine.x, torch.stack([parameters_to_vector(net.parameters()) for net in nets]))
-    torch.testing.assert_close(training.networks.statistics, [dict(net.named_buffers()) for net in nets])
+    for worker, net in enumerate(nets):
+        torch.testing.assert_close([*training.networks.network(worker).buffers()], [*net.buffers()])
 
 
 FORWARD = {"paper": "forward_gradient", "data.name": "digits", "data.train_limit": 64, "data.test_limit": 16}

@@ -26,20 +26,6 @@ def test_names_titles_and_places() -> None:
     assert [name for name, about in data.DATASETS.items() if not about.in_memory] == ["imagenette", "imagenet"]
 
 
-def test_a_users_own_cifar100_replaces_ours(monkeypatch: pytest.MonkeyPatch, refused) -> None:
-    ours = data.DATASETS["cifar100"]
-    monkeypatch.setitem(data.DATASETS, "cifar100", ours)
-    register = data_set(title="Mine", classes=2, size=4, train=6, test=2, mean=(0.5,), std=(0.2,))
-
-    def cifar100(root: Any, _download: bool, _verify: bool) -> Any:
-        """A user's reader."""
-
-    register(cifar100)
-    register(ours.read)  # ours may be imported later
-    assert data.DATASETS["cifar100"].read is cifar100
-    refused(register, cifar100, parts=("registered already",))
-
-
 def new(root: Any, _download: bool, _verify: bool) -> Any:
     """A valid reader."""
 

@@ -97,7 +97,7 @@ def test_a_link_that_leads_nowhere_and_one_that_leads_back(tmp_path: Path, refus
 )
 def test_archives_that_were_unpacked_elsewhere(tmp_path: Path, place: str) -> None:
     (tmp_path / place).mkdir(parents=True)
-    for name in data.cifar10.FILES:
+    for name in data.cifar.FILES[10]:
         batch = {"data": np.zeros((2, 3072), np.uint8), "labels": [0, 1]}
         (tmp_path / place / name).write_bytes(pickle.dumps(batch, 2))
     for root in (tmp_path, tmp_path / place):

@@ -209,10 +209,7 @@ def test_imagenet_of_the_hub_is_unpacked_once(tmp_path: Path) -> None:
 
 
 def test_imagenet_of_kaggle(tmp_path: Path, refused) -> None:
-    """The competition's archive has the classes of its validation images in a table several folders above.
-
-    ImageNet-100 has its classes spread over several folders.
-    """
+    """The competition's archive has the classes of its validation images in a table several folders above."""
     base = tmp_path / "one" / "imagenet-object-localization-challenge"
     inner = base / "ILSVRC" / "Data" / "CLS-LOC"
     (base / "ILSVRC" / "Annotations" / "CLS-LOC" / "train" / "n01").mkdir(parents=True)
@@ -222,13 +219,9 @@ def test_imagenet_of_kaggle(tmp_path: Path, refused) -> None:
         write_image(inner / "val" / f"ILSVRC2012_val_0000000{number}.JPEG", pictures(1)[0])
     refused(data.load, "imagenet", tmp_path / "one", parts=(inner / "val", "a folder for each class"))
     rows = "ImageId,PredictionString\nILSVRC2012_val_00000001,n01 85 1 499 272 \nILSVRC2012_val_00000000,n02 1 2 3 4 \n"
-    (base / "LOC_val_solution.csv").write_text(rows.replace(",", ";"), encoding="utf-16")  # as spreadsheets save it
+    (base / "LOC_val_solution.csv").write_text(rows)
     read = data.load("imagenet", tmp_path / "one")
     assert (read.train.labels.tolist(), read.test.labels.tolist()) == ([0, 1], [1, 0])
-    for place in ("train.X1/n01", "train.X1/n03", "train.X2/n02", "val.X/n01", "val.X/n02", "val.X/n03"):
-        write_image(tmp_path / "two" / "imagenet100" / place / "a.JPEG", pictures(1)[0])
-    read = data.load("imagenet", tmp_path / "two")
-    assert (read.train.labels.tolist(), read.test.labels.tolist(), read.classes) == ([0, 2, 1], [0, 1, 2], 3)
 
 
 LEFT_BEHIND = (

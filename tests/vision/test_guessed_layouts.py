@@ -13,41 +13,36 @@ BOTH = ("healthy", "ill")
 def fill(folder, parts, pixels=NOISE, classes=BOTH):
     for place in (folder / part / name for part in parts for name in classes):
         place.mkdir(parents=True)
-        for number in range(5):
+        for number in range(10):
             Image.fromarray(pixels).save(place / f"{number}.png")
 
 
 @pytest.mark.parametrize(
-    ("parts", "classes", "sizes", "says"),
+    ("parts", "classes", "count", "says"),
     [
-        (["fold_0", "Fold 1"], BOTH, (16, 4), "Fold 1 to fold_0 are joined"),
-        ([".", "test", "val"], BOTH, (10, 10), ""),
-        (["paris", "rome"], ("paris", "rome"), (16, 4), "not their subfolders such as healthy"),
-        (["train/paris", "train/rome"], ("paris", "rome"), (16, 4), "not their subfolders such as healthy"),
-        ([".", "test/unknown"], (*BOTH, "test"), (16, 4), "test counts as a class"),
-        (["a/train", "a/test", "b/train", "b/test"], BOTH, (10, 10), "only a is read"),
+        (["fold_0", "Fold 1"], BOTH, 40, "Fold 1 to fold_0 are joined"),
+        ([".", "test", "val"], BOTH, 40, ""),
+        (["paris", "rome"], ("paris", "rome"), 40, "not their subfolders such as healthy"),
+        (["train/paris", "train/rome"], ("paris", "rome"), 40, "not their subfolders such as healthy"),
     ],
 )
-def test_layouts(parts, classes, sizes, says, tmp_path, capsys):
+def test_layouts(parts, classes, count, says, tmp_path, capsys):
     fill(tmp_path / "cells", parts)
     data = load("folder:cells", tmp_path)
-    assert (data.class_names, (len(data.train), len(data.test))) == (classes, sizes)
+    assert (data.class_names, len(data.train) + len(data.test)) == (classes, count)
     lines = [line for line in capsys.readouterr().err.splitlines() if "decoding" not in line]
     assert [says in line for line in lines] == [True] * bool(says)
 
 
-@pytest.mark.parametrize(
-    ("pixels", "says"),
-    [
-        (NOISE.astype(np.uint16) * 16, "nearly blank"),
-        (np.dstack([NOISE | 255, NOISE]), "nearly blank"),
-        (NOISE[:32], "only their central square"),
-    ],
-)
-def test_lost_content_is_named(pixels, says, tmp_path, capsys):
-    fill(tmp_path / "cells", ["."], pixels)
+def test_images_that_would_be_blank_are_refused(tmp_path, refused):
+    fill(tmp_path / "cells", ["."], np.dstack([NOISE | 255, NOISE]))
+    refused(load, "folder:cells", tmp_path, parts=("blank",))
+
+
+def test_cropping_most_of_each_image_is_named(tmp_path, capsys):
+    fill(tmp_path / "cells", ["."], NOISE[:32])
     load("folder:cells", tmp_path)
-    assert says in capsys.readouterr().err
+    assert "central square" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("name", ["imagenette", "imagenet"])

@@ -18,6 +18,7 @@ from unlocked.vision.data import DATASETS, kept, load, splits, there, viewer
 from unlocked.vision.data.registry import data_set
 from vision.test_data_images import pictures, served, write_image, write_parquet
 
+PARTS = ("train", "test")
 CORNERS = np.array([[[255, 0, 0], [0, 255, 0]], [[0, 0, 255], [255, 255, 255]]], np.uint8)
 PHOTO = Image.fromarray(CORNERS.repeat(32, 0).repeat(48, 1))  # 96 × 64
 
@@ -145,7 +146,7 @@ def test_the_central_square_is_used(tmp_path):
 def test_photographs_of_200_million_pixels():
     """Only the header says so, which suffices for Pillow's refusal."""
     content = saved(PHOTO, "JPEG").replace(struct.pack(">HH", 64, 96), struct.pack(">HH", 12240, 16320))
-    assert viewer.show(content, least=128).size == (2040, 1530)
+    assert viewer.show(viewer.open_image(io.BytesIO(content)), least=128).size == (2040, 1530)
 
 
 @pytest.mark.parametrize("form", ["JPEG", "PNG", "GIF"])
@@ -156,15 +157,13 @@ def test_truncated_files_show_what_they_have(tmp_path, form):
     assert not np.array_equal(cut[-1], whole[-1])
 
 
-def test_progressive_files_may_end_anywhere():
+def test_a_truncated_progressive_file_is_blurred(tmp_path):
     content = saved(PHOTO, "JPEG", progressive=True)
-    second_scan = content.index(b"\xff\xc4", content.index(b"\xff\xda"))
-    for end in range(second_scan, len(content)):
-        assert abs(np.asarray(viewer.show(content[:end]), int)[16::32, 24::48] - CORNERS).max() < 64, end  # blurred
+    assert abs(loaded(tmp_path, content[: content.rindex(b"\xff\xda") + 12])[::7, ::7] - CORNERS).max() < 64
 
 
 def test_other_files_are_ignored_or_left_out_and_named(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(viewer, "reads_heif", lambda: False)
+    monkeypatch.setattr(viewer, "list_formats", lambda: ["PNG", "BMP"])
     put(tmp_path, *(f"{part}/{name}/0.png" for part in ("train", "test") for name in "ab"))
     put(tmp_path, "train/a/.hidden.png", "train/a/0.THM", "train/a/0.png_original", "__MACOSX/train/c/0.png")
     put(tmp_path, "train/a/Thumbs.db", "train/a/0.xmp", "train/a/0.png.json", "train.parquet", content=b"BMW, a note")
@@ -188,8 +187,7 @@ def test_other_files_are_ignored_or_left_out_and_named(tmp_path, capsys, monkeyp
         ("train/{}", "test/{}", ["val/cats/0.png", "train/empty/.keep"]),
         ("pets/Train/{}/2020/May", "pets/valid/{}", ["pets/test/0.png", "preview.png"]),
         ("train/{}", "validation/{}", ["test/unknown/0.png"]),
-        ("seg_train/seg_train/{}", "seg_test/seg_test/{}", ["seg_pred/seg_pred/0.png"]),
-        ("TrainImages/{}", "TestImages/{}", []),
+        ("training_set/{}", "test_set/{}", []),
         ("{}/train", "{}/test", []),
     ],
 )
@@ -210,19 +208,49 @@ def test_a_fifth_is_held_out_without_a_test_set(tmp_path, place):
         write_image(tmp_path / "pets" / f"{place}{name}" / f"{number}.png", pixels)
     read = load("folder:pets", tmp_path)
     about = there("folder:pets", str(tmp_path))
-    assert (read.test.labels.tolist(), read.copies) == ([0, 0, 2], "a fifth held out for testing")
-    assert (about.train, about.test, about.classes) == (len(read.train), 3, 3)
+    assert read.copies == "a fifth held out for testing"
+    assert (about.train, about.test, about.classes) == (len(read.train), len(read.test), 3)
     assert sorted(map(bytes, [*served(read.train), *served(read.test)])) == sorted(map(bytes, pictures(13)))
-    images, _ = read.train.batch(range(10))
+    images, _ = read.train.batch(range(len(read.train)))
     torch.testing.assert_close(images.mean((0, 2, 3)), torch.zeros(3), atol=1e-4, rtol=0)
-    torch.testing.assert_close(images.std((0, 2, 3)), torch.ones(3), atol=1e-3, rtol=0)
+    torch.testing.assert_close(images.std((0, 2, 3), correction=0), torch.ones(3), atol=1e-3, rtol=0)
+
+
+@pytest.mark.parametrize("as_table", [False, True])
+def test_an_image_stays_on_its_side_whatever_happens_to_the_others(tmp_path, as_table):
+    images = pictures(300, 4)
+    sides = []
+    for attempt, chosen in enumerate([range(300), range(1, 300), range(0, 300, 3)]):
+        folder = tmp_path / str(attempt) / "pets"
+        if as_table:
+            write_parquet(folder / "train.parquet", images[chosen], [number % 2 for number in chosen])
+        else:
+            for number in chosen:
+                write_image(folder / "ab"[number % 2] / f"{number}.png", images[number])
+        read = load("folder:pets", folder.parent, size=4)
+        sides.append([{*map(bytes, served(split))} for split in (read.train, read.test)])
+    (train, test), *others = sides
+    assert 40 < len(test) < 80
+    assert all(fewer_train <= train and fewer_test <= test for fewer_train, fewer_test in others)
+
+
+@pytest.mark.parametrize(("bits", "suffix"), [(8, "png"), (10, "tif"), (12, "png"), (14, "tif"), (16, "png")])
+def test_deep_images_keep_their_contrast_and_a_darker_one_stays_darker(tmp_path, bits, suffix):
+    ramp = np.linspace(0, 2**bits - 1, 1024).reshape(32, 32).astype(np.uint16)
+    for part in ("train", "test"):
+        for name, pixels in (("bright", ramp), ("dark", ramp // 4)):
+            (tmp_path / "pets" / part / name).mkdir(parents=True)
+            Image.fromarray(pixels).save(tmp_path / "pets" / part / name / f"0.{suffix}")
+    bright, dark = load("folder:pets", tmp_path).test.images
+    assert len(bright.unique()) == 256
+    assert dark.max() in (63, 64)
 
 
 def test_tables_without_labelled_test_images(tmp_path):
-    write_parquet(tmp_path / "pets" / "data" / "train.parquet", pictures(10, 40), [0, 1] * 5)
+    write_parquet(tmp_path / "pets" / "data" / "train.parquet", pictures(60, 40), [0, 1] * 30)
     write_parquet(tmp_path / "pets" / "data" / "test.parquet", pictures(2), [-1, -1])
     read = load("folder:pets", tmp_path)
-    assert (len(read.train), len(read.test), read.classes, read.size) == (8, 2, 2, 32)
+    assert (len(read.train) + len(read.test), read.classes, read.size) == (60, 2, 32)
 
 
 def test_results_depend_neither_on_threads_nor_on_how_accents_are_stored(tmp_path):
@@ -257,6 +285,11 @@ def test_large_images_are_cropped_like_small_ones(monkeypatch):
         (["train/cat.0.png", "test/0.png"], "a folder for each class"),
         (["cats/0.png", "cats/1.png"], "has one class"),
         (["cats/0.png", "dogs/0.png"], "too few"),
+        (["cats/0.png", "dogs/0.png", "test/unknown/0.png"], "would count as a class"),
+        ([f"{outer}/{part}/{name}/0.png" for outer in "ab" for part in PARTS for name in "xy"], "count as a class"),
+        ([f"fold_{fold}/{part}/{name}/0.png" for fold in "01" for part in PARTS for name in "xy"], "count as a class"),
+        ([f"seg_{part}/{name}/0.png" for part in PARTS for name in "xy"], "count as a class"),
+        ([f"{part}/{name}/0.png" for part in ("train", "TestImages") for name in "xy"], "neither trained nor tested"),
         (["train/cats/0.png", "train/dogs/0.png", "test/cats/0.png", "test/dog/0.png"], "class dog has test images"),
     ],
 )

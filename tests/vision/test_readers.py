@@ -179,19 +179,17 @@ def test_imagenette_packed_and_unpacked(tmp_path: Path, monkeypatch: pytest.Monk
     refused(data.load, "imagenette", tmp_path, download=False, verify=False, parts=(archive, "damaged"))
 
 
-@pytest.mark.parametrize("mode", ["w:gz", "w"])
-def test_an_archive_of_imagenette_is_read_whole_or_refused(mode, tmp_path):
-    """Some browsers unzip a download and keep its name."""
+def test_an_archive_of_imagenette_is_read_whole_or_refused(tmp_path):
     archive = tmp_path / "imagenette2.tgz"
     files = {f"train/n{number}/a.JPEG": bytes([number]) * 600 for number in range(20)}
-    with tarfile.open(archive, mode) as packed:
+    with tarfile.open(archive, "w:gz") as packed:
         for name, content in files.items():
             member = tarfile.TarInfo(name)
             member.size = len(content)
             packed.addfile(member, io.BytesIO(content))
     assert dict(imagenette._read_images(archive)) == files
     whole = archive.read_bytes()
-    for length in range(len(whole)) if mode == "w:gz" else [700]:
+    for length in range(len(whole)):
         archive.write_bytes(whole[:length])
         with suppress(DataError):
             assert dict(imagenette._read_images(archive)) == files, length

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import copy
+from collections.abc import Sequence
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
 from unlocked import optim
-from unlocked.gossip.workers import Networks, Streams, bind
+from unlocked.gossip.workers import Networks, Streams, bind, copy_buffers_
 from unlocked.vision.data import Dataset
+from unlocked.vision.module_state import ATTRIBUTES, copy_module, pack_attributes
 
 
 class Modules(Networks):
@@ -20,10 +21,17 @@ class Modules(Networks):
         self, model: nn.Module, data: Dataset, streams: Streams, vectors: Tensor, *more: Any, **options: Any
     ) -> None:
         super().__init__(model, data, streams, vectors, *more, **options | {"written_out": False})
-        self._modules = [copy.deepcopy(self.model) for _ in vectors]
-        for module, row, statistics in zip(self._modules, vectors, self.statistics, strict=True):
+        self._modules = [copy_module(self.model) for _ in vectors]
+        for module, row in zip(self._modules, vectors, strict=True):
             bind(module, row)
-            statistics.update(module.named_buffers())
+
+    @property
+    def statistics(self) -> list[dict[str, Tensor]]:
+        return [dict(module.named_buffers()) | {ATTRIBUTES: pack_attributes(module)} for module in self._modules]
+
+    def restore(self, buffers: Sequence[dict[str, Tensor]]) -> None:
+        for module, state in zip(self._modules, buffers, strict=True):
+            copy_buffers_(module, state)
 
     def network(self, worker: int) -> nn.Module:
         return self._modules[worker]
@@ -35,5 +43,4 @@ class Modules(Networks):
         for piece, parameter in zip(self.into, module.parameters(), strict=True):
             piece.copy_(torch.zeros(()) if parameter.grad is None else parameter.grad.to_dense())
         module.zero_grad()
-        self.statistics[worker].update(module.named_buffers())  # its forward pass may have replaced some
         return optim.clip_(self.gradient, self.clip), loss.detach()

@@ -5,7 +5,6 @@ Time and communication are handled elsewhere.
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,6 +19,7 @@ from unlocked import optim, seeding
 from unlocked.gossip.stacked import chain, stacked_gradient
 from unlocked.vision import evaluate
 from unlocked.vision.data import Dataset
+from unlocked.vision.module_state import ATTRIBUTES, copy_module, unpack_attributes_
 
 ALIGNMENT = 16  # bytes that cuDNN reads at once from the weight and bias of a BatchNorm layer
 
@@ -84,7 +84,9 @@ class _Alignment:
 
 
 def copy_buffers_(model: nn.Module, buffers: dict[str, Tensor]) -> None:
-    """Overwrite a model's buffers in place."""
+    """Overwrite a model's buffers in place, and its attributes if they are given too."""
+    if ATTRIBUTES in buffers:
+        unpack_attributes_(model, buffers[ATTRIBUTES])
     for name, buffer in model.named_buffers():
         buffer.copy_(buffers[name])
 
@@ -184,7 +186,7 @@ class Networks(GradientSource):
         self.data = data
         self.streams = streams
         self.clip = clip
-        self.model = copy.deepcopy(model).train()
+        self.model = copy_module(model).train()
         _Alignment.ensure_(self.model)
         self.stacked_gradient = stacked_gradient(self.model)
         self.is_low = precision == "bfloat16"
@@ -195,8 +197,13 @@ class Networks(GradientSource):
         self.own = [pieces_of(row, self.parameters) for row in vectors]
         self.into = pieces_of(self.gradient, self.parameters)
         self.named_buffers = dict(self.model.named_buffers())
-        self.statistics = [{name: b.clone() for name, b in self.named_buffers.items()} for _ in vectors]
+        self._statistics = [{name: b.clone() for name, b in self.named_buffers.items()} for _ in vectors]
         self.at: int | None = None  # the worker whose parameters the network has
+
+    @property
+    def statistics(self) -> list[dict[str, Tensor]]:
+        """Each worker's state besides its parameters."""
+        return self._statistics
 
     def one(self, worker: int, batch: tuple[Tensor, Tensor]) -> tuple[Tensor, Tensor]:
         """Return gradient (d,) and loss of one worker's network. The next call overwrites the gradient."""
@@ -217,7 +224,7 @@ class Networks(GradientSource):
             for parameter, piece in zip(self.parameters, self.own[worker], strict=True):
                 parameter.data = piece
             for name, buffer in self.named_buffers.items():
-                buffer.data = self.statistics[worker][name]
+                buffer.data = self._statistics[worker][name]
             self.at = worker
         return self.model
 
@@ -234,7 +241,7 @@ class Networks(GradientSource):
 
     def restore(self, buffers: Sequence[dict[str, Tensor]]) -> None:
         """Overwrite the workers' BatchNorm statistics."""
-        for statistics, kept in zip(self.statistics, buffers, strict=True):
+        for statistics, kept in zip(self._statistics, buffers, strict=True):
             for name, buffer in statistics.items():
                 buffer.copy_(kept[name])
 
@@ -250,23 +257,34 @@ class Evaluator:
     batch_norm: str  # statistics of the averaged model: recalibrate, average (of the workers') or worker0
     recalibration_batches: int
     train_limit: int
-    tested: dict[str, Tensor] = field(default_factory=dict, compare=False, repr=False)  # state of the last average
+    _last: dict[str, Any] = field(default_factory=dict, compare=False, repr=False)  # the last average's state
 
     def __post_init__(self) -> None:
         _Alignment.ensure_(self.model)
 
+    @property
+    def tested(self) -> nn.Module:
+        """`model`, with the state in which `averaged` last tested it."""
+        bind(self.model, self._last["flat"])
+        copy_buffers_(self.model, self._last["buffers"])
+        return self.model
+
     def averaged(self, flat: Tensor, buffers: Sequence[dict[str, Tensor]]) -> dict[str, float]:
-        """Return accuracy and loss of the averaged parameters `flat`. `buffers` are those of every worker."""
+        """Return accuracy and loss of the averaged parameters `flat`. `buffers` are those of every worker.
+
+        State that is neither averaged nor recalibrated is that of worker 0.
+        """
         bind(self.model, flat)
         train = self.data.train
+        state = dict(buffers[0])
+        if self.batch_norm == "average":
+            state |= {k: torch.stack([b[k].double() for b in buffers]).mean(0) for k in state if k != ATTRIBUTES}
+        copy_buffers_(self.model, state)
         if self.batch_norm == "recalibrate":
             drawn = {"seed": seeding.integer(self.seed, "recalibration"), "batch_size": self.batch_size}
             evaluate.recalibrate_(self.model, train, batches=self.recalibration_batches, **drawn)
-        elif self.batch_norm == "worker0":
-            copy_buffers_(self.model, buffers[0])
-        else:
-            copy_buffers_(self.model, {k: torch.stack([b[k].double() for b in buffers]).mean(0) for k in buffers[0]})
-        self.tested.update({name: tensor.clone() for name, tensor in self.model.state_dict().items()})
+        state |= {name: buffer.clone() for name, buffer in self.model.named_buffers()}
+        self._last.update(flat=flat.clone(), buffers=state)
         part = self._drawn(len(train), self.train_limit, "training images for evaluation")
         accuracy, loss = evaluate.accuracy_and_loss(self.model, self.data.test)
         train_accuracy, train_loss = evaluate.accuracy_and_loss(self.model, train, indices=part)

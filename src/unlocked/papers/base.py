@@ -26,7 +26,7 @@ class Training(Protocol):
     - `gradients`, their number so far, if a step is not one gradient;
     - `glance(gradients)`, a `Measurement` of the training loss since the last evaluation, which changes nothing;
     - `take_recent(gradients)`, called after every step: a `Measurement` to record between evaluations, or None;
-    - `weights()`, the state dict of the last tested network, for the result of the static `build_model(run, data)`.
+    - `weights()`, the last tested network, which has the structure of the static `build_model(run, data)`.
     """
 
     spans: int  # parts of the run; an evaluation follows each

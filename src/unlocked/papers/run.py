@@ -130,7 +130,7 @@ class Data(Settings):
     @functools.cached_property
     def description(self) -> Description:
         """Properties of the data set: as published, or as found on disk if `Run.with_local_data` has set the folder."""
-        return DATASETS[self.name] if (root := vars(self).get("root")) is None else there(self.name, root)
+        return DATASETS[self.name] if (place := vars(self).get("place")) is None else there(self.name, *place)
 
     @property
     def images(self) -> int:
@@ -267,16 +267,16 @@ class Run(Settings):
         """Number of processes in which the run computes."""
         return 1
 
-    def with_local_data(self: R) -> R:
+    def with_local_data(self: R, legacy: bool = False) -> R:
         """Return a copy of the run that computes epochs and cost from the images found on disk.
 
-        The folder `runtime.data_root` may hold only a part of a data set.
+        The folder `runtime.data_root` may hold only a part of a data set. For `legacy`, see `Description`.
         """
         run = copy.copy(self)
         data = copy.copy(self.data_set)
         if data is not None:
             vars(data).pop("description", None)
-            vars(data)["root"] = os.path.abspath(self.runtime.data_root)
+            vars(data)["place"] = os.path.abspath(self.runtime.data_root), legacy
             vars(run)["data"] = data
         return run
 

@@ -18,7 +18,7 @@ from typing import Any
 from unlocked._utils.atomic import atomically
 from unlocked.papers.run import Run
 from unlocked.planning._shipped import UNFINISHED
-from unlocked.store import integrity, migrations
+from unlocked.store import images, integrity, migrations
 
 PARTIAL = ".partial"
 KEPT = ".kept"
@@ -45,8 +45,9 @@ class Saved:
         return self.gradients, not self.summary.get("small")
 
     def fits(self, run: Run) -> bool:
-        """Return whether today's code may continue it."""
-        return run.runtime.reuse != "same_code" or integrity.has_same_code(self.summary["provenance"], run)
+        """Return whether today's code may continue it, with the images that are here."""
+        same_code = run.runtime.reuse != "same_code" or integrity.has_same_code(self.summary["provenance"], run)
+        return same_code and not images.have_changed(self.summary, run)
 
     def read_rows(self) -> list[dict[str, Any]]:
         """Return the history, which ends with the training loss since the last evaluation."""

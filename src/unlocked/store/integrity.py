@@ -21,7 +21,7 @@ from unlocked._utils.console import say
 from unlocked.errors import StorageError, named
 from unlocked.papers.run import Run
 from unlocked.planning.migrations import RECORD_FORMAT, NewerFormatError, check_format
-from unlocked.store import migrations
+from unlocked.store import images, migrations
 
 FILES = ("config.yaml", "history.parquet")  # files of a record, besides its summary
 WEIGHTS = "model.safetensors"  # optional file of a record, which may be deleted
@@ -88,7 +88,7 @@ def has_same_code(provenance: Mapping[str, Any], run: Run) -> bool:
 
 
 def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
-    """Return whether a run has a complete, intact record that was made with the same settings and code.
+    """Return whether a run has a complete, intact record that was made with the same settings, code and images.
 
     The code is ignored if `any_code` is set or the run's `runtime.reuse` is not `same_code`.
     """
@@ -101,7 +101,7 @@ def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
         complete = summary["config_hash"] == run.hash and summary["status"] in ("completed", "diverged")
     except (OSError, ValueError, KeyError, TypeError):
         return False
-    return complete and same_code
+    return complete and same_code and not images.have_changed(summary, run)
 
 
 def is_valid(folder: Path, run: Run) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,11 +11,10 @@ from unlocked._plugins import load_plugins
 from unlocked.errors import DataError, choose
 from unlocked.planning import _shipped, gpus
 from unlocked.store import archive, record
-from unlocked.store._weights import load_model
+from unlocked.store._weights import build_classifier, has_same_images, load_images, open_record, verify_accuracy
 from unlocked.store.integrity import WEIGHTS
 from unlocked.store.travel import restore_runs
 from unlocked.training import runner
-from unlocked.vision.evaluate import accuracy_and_loss
 
 _RUNTIME = ("device", "threads", "data_root", "verify_data")
 
@@ -51,26 +49,26 @@ def _evaluate_packed(name: str, pack: Path, runtime: Mapping[str, Any]) -> dict[
 
 
 def evaluate_run(folder: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
-    """Return accuracy and loss of a run's weights on its test set, beside the recorded ones."""
+    """Return accuracy and loss of a run's weights on its test set, beside the recorded accuracy.
+
+    Raises `DataError` with what has changed if they do not give that accuracy.
+    """
     load_plugins(runtime.get("plugins", ""))
     changes = {choose("runtime", key, _RUNTIME): value for key, value in runtime.items() if key != "plugins"}
-    model = load_model(folder)
-    one = record.load(folder)
-    usual: dict[str, Any] = {"data_root": one.run.runtime.data_root, "verify_data": one.run.runtime.verify_data}
-    run = replace(one.run, runtime=type(one.run.runtime)(**usual | changes)).with_local_data()
-    if run.device != "cpu":
-        gpus.refuse_unusable(run, 1)
-    runner.prepare_torch(run)
-    data = runner.load_data(runner.data_key(run))
-    assert data is not None
-    accuracy, loss = accuracy_and_loss(model.to(run.device), data.test)
+    stored = open_record(folder, changes)
+    if stored.run.device != "cpu":
+        gpus.refuse_unusable(stored.run, 1)
+    runner.prepare_torch(stored.run)
+    model = build_classifier(stored)
+    data = load_images(stored)
+    accuracy, loss = verify_accuracy(model, stored, data)
     return {
-        "run": one.run_id,
+        "run": stored.run_id,
         "images": len(data.test),
-        "same_data": data.checksum == one.summary["provenance"]["data"]["checksum"],
+        "same_data": has_same_images(stored, data),
         "test_accuracy": accuracy,
         "test_loss": loss,
-        "recorded_test_accuracy": one.summary["metrics"]["test_accuracy"],
+        "recorded_test_accuracy": stored.summary["metrics"]["test_accuracy"],
     }
 
 

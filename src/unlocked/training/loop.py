@@ -41,7 +41,7 @@ def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> No
         recorder.pause()
         return
     if status == "completed" and data and recorder.run.get("runtime.keep_weights") and hasattr(training, "weights"):
-        save_weights(training.weights(), data, loop.checkpoint.folder)
+        save_weights(training.weights(), recorder.run, data, loop.checkpoint.folder)
     recorder.finish(status, training.counts(), data, "the training loss is not finite" if status == "diverged" else "")
 
 

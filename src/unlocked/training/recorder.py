@@ -24,7 +24,7 @@ from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.report._check import Commentary, is_published
-from unlocked.store import provenance, record
+from unlocked.store import images, provenance, record
 from unlocked.store.checkpoints import describe_progress
 from unlocked.tracking.logger import Mirror
 
@@ -167,7 +167,7 @@ class Recorder:
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,
-                "data": {name: getattr(data, name) for name in NO_DATA} if data else NO_DATA,
+                "data": images.describe(data) if data else NO_DATA,
                 "resumed": self.resumed,
                 "legs": [*self._legs, self._describe_leg()],
                 **({"plugins": plugins} if (plugins := [*map(str, self.run.list_plugins())]) else {}),

@@ -28,7 +28,7 @@ from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.seeding import deterministic_kernels
-from unlocked.store import integrity, provenance, record
+from unlocked.store import checkpoints, images, integrity, provenance, record
 from unlocked.store.integrity import folder_of, try_lock
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.tracking.logger import mode_of, share_wandb
@@ -51,6 +51,7 @@ def data_key(run: Run) -> tuple[tuple[str, Any], ...]:
     wanted |= {"size": data.shape["size"]}  # the network's input size; the stored images may be smaller
     wanted |= {"root": runtime.data_root, "device": runtime.device, "verify": runtime.verify_data}
     wanted |= {"threads": max(2, runtime.threads)}  # with two, one decodes while the other waits for a file
+    wanted |= {"legacy": data.description.legacy}
     return tuple(wanted.items())
 
 
@@ -190,7 +191,11 @@ def train(
     or Slurm started this process, rank 0 trains, and the other ranks provide workers for its runs, one run after the
     other. Runs pause at their `runtime.until`, and when `time.time()` reaches `deadline`.
     """
-    runs = [run.with_local_data() for run in runs]
+    vision_data.forget_files()
+    runs = [
+        images.bind_to_files(run, (saved.summary for saved in checkpoints.list_saved(folder_of(results, run))))
+        for run in runs
+    ]
     for run in filter(Run.list_plugins, runs):  # as the user's code is now, and before a training changes its state
         rewind()
         vars(run).pop("code", None)

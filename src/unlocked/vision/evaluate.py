@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 import numpy as np
 import torch
 import torch.nn.functional as F
 from torch import nn
 from torch.nn.modules.batchnorm import _BatchNorm
-from torch.optim.swa_utils import update_bn
 
 from unlocked import seeding
 from unlocked.vision.data.splits import Indices, Split, StreamedSplit
@@ -24,18 +26,13 @@ def accuracy_and_loss(
     chosen = torch.arange(len(split)) if indices is None else torch.as_tensor(indices)
     right = 0  # summed as tensors, to synchronise with a GPU only once
     loss = 0.0
-    modes = {module: module.training for module in model.modules()}  # some may already be in evaluation mode
-    model.eval()
-    try:
-        with torch.no_grad():
-            for part in chosen.split(batch_size):
-                images, labels = split.batch(part)
-                logits = model(images)
-                right += (logits.argmax(1) == labels).sum()
-                loss += F.cross_entropy(logits.float(), labels, reduction="sum").double()
-    finally:
-        for module, training in modes.items():
-            module.training = training
+    with _keeping_modes(model), torch.no_grad():
+        model.eval()
+        for part in chosen.split(batch_size):
+            images, labels = split.batch(part)
+            logits = model(images)
+            right += (logits.argmax(1) == labels).sum()
+            loss += F.cross_entropy(logits.float(), labels, reduction="sum").double()
     return float(right) / len(chosen), float(loss) / len(chosen)
 
 
@@ -48,8 +45,32 @@ def recalibrate_(model: nn.Module, split: Split | StreamedSplit, *, batches: int
     """Recompute the running statistics of BatchNorm layers, in place, as averages over `batches` training batches.
 
     The batches are augmented as in training. Samples are drawn in a random order determined by `seed`, which is
-    repeated if more samples are needed than the split has. A model without BatchNorm is not changed.
+    repeated if more samples are needed than the split has. All other state stays as it is, and so do BatchNorm layers
+    that the model keeps in evaluation mode when it is trained.
     """
+    if not has_batch_norm(model):
+        return
     order = np.resize(seeding.generator(seed, "recalibrate").permutation(len(split)), (batches, batch_size))
-    numbered = enumerate(order)
-    update_bn((split.batch(part, seeding.integer(seed, "recalibrate", k))[0] for k, part in numbered), model)
+    with _keeping_modes(model):
+        model.train()
+        layers = [layer for layer in model.modules() if isinstance(layer, _BatchNorm) and layer.training]
+        momenta = [layer.momentum for layer in layers]
+        model.eval()
+        for layer in layers:
+            layer.train().reset_running_stats()
+            layer.momentum = None  # a plain average
+        with torch.no_grad():
+            for number, part in enumerate(order):
+                model(split.batch(part, seeding.integer(seed, "recalibrate", number))[0])
+        for layer, momentum in zip(layers, momenta, strict=True):
+            layer.momentum = momentum
+
+
+@contextmanager
+def _keeping_modes(model: nn.Module) -> Iterator[None]:
+    modes = {module: module.training for module in model.modules()}
+    try:
+        yield
+    finally:
+        for module, training in modes.items():
+            module.training = training

@@ -5,7 +5,6 @@ Every model maps images (B, channels, size, size) to logits (B, classes). `regis
 
 from __future__ import annotations
 
-import copy
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
@@ -19,8 +18,9 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from unlocked import registry, seeding
-from unlocked._utils.generators import TorchGenerators
+from unlocked._utils.generators import GlobalGenerators, TorchGenerators
 from unlocked.errors import choose, named
+from unlocked.vision.module_state import copy_module
 from unlocked.vision.networks import NETWORKS, SMALL_IMAGE, add_network, scaled
 
 _Build = Callable[[int, int, int, float], nn.Module]
@@ -46,6 +46,15 @@ def fresh_weights(seed: int | None, *names: str | int, parameters: Iterable[Tens
     generators = TorchGenerators(parameter.device for parameter in parameters)
     with generators.forked():
         generators.seed(seeding.integer(seed, *names))
+        yield
+
+
+@contextmanager
+def seeded_globally(seed: int) -> Iterator[None]:
+    """Seed the generators of torch, NumPy and Python, from which users' code may draw, and restore them afterwards."""
+    generators = GlobalGenerators()
+    with generators.forked():
+        generators.seed(seed)
         yield
 
 
@@ -111,7 +120,7 @@ def try_module(kind: str, name: str, module: nn.Module, inputs: Tensor) -> Any:
     """Return the output of a copy of a user's module. Raises `SettingError` if it cannot take these inputs."""
     try:
         with torch.no_grad():
-            return copy.deepcopy(module).eval()(inputs)
+            return copy_module(module).eval()(inputs)
     except Exception as error:
         registry.require(kind, name, False, f"must give a module for inputs {tuple(inputs.shape)}: {named(error)}")
 

@@ -23,7 +23,8 @@ def build_model(run: NetworkRun, data: Dataset, seed: int | None = None) -> nn.M
     """Build the run's network on its device. `seed` determines the initialisation; by default it is the run's seed."""
     shape = {"classes": data.classes, "channels": data.channels, "size": data.size}
     chosen = run.seed if seed is None else seed
-    model = models.build(run.model.name, **shape, width=run.model.width, seed=chosen).to(run.runtime.device)
+    with models.seeded_globally(chosen):  # so that every process draws the same
+        model = models.build(run.model.name, **shape, width=run.model.width, seed=chosen).to(run.runtime.device)
     # channels_last makes ResNets a tenth faster on CPUs. Small nets gain nothing from it, and they need the default
     # layout so that several workers can be computed as one batch.
     return model.to(memory_format=torch.channels_last) if has_batch_norm(model) and not is_users(run) else model

@@ -95,7 +95,7 @@ class AllReduceTraining:
 
     build_model = staticmethod(common.build_model)
 
-    def weights(self) -> dict[str, torch.Tensor]:
+    def weights(self) -> torch.nn.Module:
         return self.evaluator.tested
 
     def counts(self) -> dict[str, Any]:

@@ -146,7 +146,7 @@ class GossipTraining(Simulated):
 
     build_model = staticmethod(common.build_model)
 
-    def weights(self) -> dict[str, torch.Tensor]:
+    def weights(self) -> nn.Module:
         return self.measures.evaluator.tested
 
     def state(self) -> dict[str, Any]:

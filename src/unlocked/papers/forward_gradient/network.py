@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -22,6 +21,7 @@ from unlocked.papers.forward_gradient.settings import ForwardRun, Trained
 from unlocked.vision import auxiliary, blocks, evaluate
 from unlocked.vision._pooling import speed_up_pooling_
 from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
+from unlocked.vision.module_state import copy_module
 
 EVALUATION_BATCH = 500
 
@@ -187,7 +187,7 @@ def tested(net: Net, run: Trained, data: Dataset) -> Net:
 
     Its BatchNorm statistics are those that the setting `test_statistics` selects.
     """
-    return _prepare_test_(copy.deepcopy(net), run, data)
+    return _prepare_test_(copy_module(net), run, data)
 
 
 def _prepare_test_(net: Net, run: Trained, data: Dataset) -> Net:

@@ -26,6 +26,7 @@ from unlocked.papers.forward_gradient import network
 from unlocked.papers.forward_gradient._recent import Recent
 from unlocked.papers.forward_gradient.settings import Trained
 from unlocked.vision.data.splits import Dataset
+from unlocked.vision.module_state import capture_state, copy_module, restore_state_
 
 
 @functools.lru_cache(maxsize=1)
@@ -176,8 +177,8 @@ class ForwardTraining:
     def build_model(run: Trained, data: Dataset) -> nn.Module:
         return _join_blocks(network.build(run, data))
 
-    def weights(self) -> dict[str, Tensor]:
-        return _join_blocks(network.tested(self.net, self.run, self.data)).state_dict()
+    def weights(self) -> nn.Module:
+        return _join_blocks(network.tested(self.net, self.run, self.data))
 
     def alignment(self, step: int) -> dict[str, Any]:
         """Compare target, guess, estimate and true gradient. Returns means over fixed batches.
@@ -206,7 +207,7 @@ class ForwardTraining:
         order = seeding.generator(self.run.seed, "measured batches").permutation(len(self.data.train))
         images, labels = self.data.train.batch(np.sort(order[number * size : (number + 1) * size]))
         if network.has_users_code(self.run):
-            net = copy.deepcopy(net)
+            net = copy_module(net)
         elif self.run.method.of_guess.redrawn:
             net = network.Net(net.blocks, *copy.deepcopy((net.auxiliaries, net.guess_auxiliaries)))
         network.redraw_(net, self.run, "measure", step, number)
@@ -217,13 +218,14 @@ class ForwardTraining:
         return {"gradients": self.total} | dict.fromkeys(self.notes, 1)
 
     def state(self) -> dict[str, Any]:
-        parts = {"net": self.net.state_dict(), "buffers": dict(self.buffers)}
+        net = capture_state(self.net) if network.has_users_code(self.run) else self.net.state_dict()
+        parts = {"net": net, "buffers": dict(self.buffers)}
         if self.recent:
             parts["recent"] = {"sums": self.recent.sums, "steps": self.recent.steps}
         return parts | {"sums": self.sums, "samples": self.samples, "best": self.best}
 
     def restore(self, state: dict[str, Any]) -> None:
-        self.net.load_state_dict(state["net"])
+        restore_state_(self.net, state["net"])
         device = self.run.runtime.device
         self.buffers = {name: buffer.to(device) for name, buffer in state["buffers"].items()}
         self.sums.copy_(state["sums"])

@@ -1,6 +1,6 @@
 """Image data sets, read from local files (downloaded if necessary) and served in reproducible batches.
 
-`load` returns a `Dataset` with a training and a test split. Each data set is defined in a file of this folder (see
+`load` returns a `Dataset` with a training and a test split. Data sets are defined in the files of this folder (see
 `registry`). Importing this package imports all of them, but not torch. Users' own images are read by `own`.
 
 Security: CIFAR and ImageNet32 are distributed as pickle files, which could run code. They are therefore read by an
@@ -26,6 +26,7 @@ from unlocked.errors import DataError, SettingError, choose
 from unlocked.vision.data import images, own
 from unlocked.vision.data.files import reached
 from unlocked.vision.data.registry import AUGMENTATIONS, DATASETS, Description, Part, choose_data_set
+from unlocked.vision.data.viewer import Window
 
 if TYPE_CHECKING:
     import torch
@@ -54,18 +55,33 @@ def _find(about: Description, root: Path) -> images.Found | own.OwnImages | None
 
 
 @functools.lru_cache(maxsize=64)
-def there(name: str, root: str) -> Description:
+def there(name: str, root: str, legacy: bool = False) -> Description:
     """Return the description of a data set with the numbers of images and classes found below `root`.
 
     These can be lower than in the original, because copies may be incomplete. If no copy is found, or it cannot be
-    read, the description is returned unchanged.
+    read, they are those of the original.
     """
-    about = DATASETS[name]
+    about = dataclasses.replace(DATASETS[name], legacy=legacy)
     with contextlib.suppress(DataError), reached():  # `load` will report the error
         if copy := _find(about, Path(root).expanduser()):
             train, test = copy.counts
-            return dataclasses.replace(about, classes=copy.classes, train=train, test=test)
+            digest = copy.digest if isinstance(copy, own.OwnImages) else ""
+            return dataclasses.replace(about, classes=copy.classes, train=train, test=test, digest=digest)
     return about
+
+
+@functools.lru_cache(maxsize=64)
+def compute_legacy_checksum(name: str, root: str, **selection: Any) -> str | None:
+    """Return the checksum that `load` gives with `legacy=True`, or None if the data set cannot be loaded."""
+    with contextlib.suppress(DataError, SettingError):
+        return load(name, root, download=False, verify=False, legacy=True, **selection).checksum
+    return None
+
+
+def forget_files() -> None:
+    """Look at the files again: this process may live longer than they stay the same."""
+    there.cache_clear()
+    compute_legacy_checksum.cache_clear()
 
 
 def needs_fetching_by_hand(name: str, root: str) -> bool:
@@ -107,6 +123,7 @@ def load(
     threads: int = 2,
     download: bool = True,
     verify: bool = True,
+    legacy: bool = False,
 ) -> Dataset:
     """Read a data set, downloading it first if necessary and possible.
 
@@ -123,6 +140,7 @@ def load(
         download: Whether Fashion-MNIST, CIFAR and Imagenette may be downloaded if they are missing.
         verify: Whether the files must be complete and have the published checksums. Set this to False to use files that
             differ on purpose.
+        legacy: See `Description`.
 
     Raises:
         SettingError: If an argument has an invalid value.
@@ -130,20 +148,21 @@ def load(
     """
     from unlocked.vision.data.splits import Dataset
 
-    about = choose_data_set("data", name)
+    about = dataclasses.replace(choose_data_set("data", name), legacy=legacy)
     root = Path(root).expanduser()
     augmentation = choose("augmentation", augmentation or about.augmentation, AUGMENTATIONS)
     copy = _find(about, root)
-    names: tuple[str, ...] = ()
+    digest = ""
+    window = None
     if isinstance(copy, own.OwnImages):
         train_part, test_part, source, *copies = copy.read(verify, size, threads)
         about = own.measure(about, train_part) if about.is_folder else about
-        names = tuple(copy.names)
+        digest = "" if legacy else copy.digest
+        window = copy.window
     else:
         train_part, test_part, source, *copies = copy.read(verify) if copy else about.read(root, download, verify)
     size = size or (min(about.size, train_part[0].shape[-1]) if about.in_memory else about.size)
-    style = augmentation, size, threads, isinstance(copy, own.OwnImages)
-    classes = copy.classes if copy else about.classes
+    style = augmentation, size, threads, isinstance(copy, own.OwnImages), window
     train = _split(about, train_part, *style, "train_limit", train_limit)
     test = _split(about, test_part, *style, "test_limit", test_limit)
     sha = hashlib.sha256()
@@ -152,7 +171,10 @@ def load(
         sha.update(np.ascontiguousarray(array).data)
     checksum = sha.hexdigest()
     differs = copies[0] if copies else ""
-    return Dataset(name, train, test, classes, about.channels, size, source, checksum, differs, names).to(device)
+    classes = copy.classes if copy else about.classes
+    names = tuple(copy.names if copy and copy.names else about.class_names[:classes])
+    facts = classes, about.channels, size, source, checksum, differs, names, digest, window
+    return Dataset(name, train, test, *facts).to(device)
 
 
 def _split(
@@ -162,6 +184,7 @@ def _split(
     size: int,
     threads: int,
     as_shown: bool,
+    window: Window,
     setting: str,
     limit: int | None,
 ) -> Split | StreamedSplit:
@@ -178,7 +201,7 @@ def _split(
         labels = labels[kept]
     style = torch.from_numpy(labels.astype(np.int64, copy=False)), about.mean, about.std, augmentation
     if not about.in_memory:
-        return splits.StreamedSplit(tuple(images), *style, size, threads, as_shown)
+        return splits.StreamedSplit(tuple(images), *style, size, threads, as_shown, window)
     pixels = torch.from_numpy(images)
     padding = about.padding
     there = images.shape[-1]

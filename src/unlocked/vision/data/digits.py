@@ -22,6 +22,7 @@ SPLIT_SEED = 0  # of the split into training and test images
     std=(0.3758,),
     augmentation="none",
     padding=1,
+    benchmark=True,
 )
 def digits(_root: Path, _download: bool, _verify: bool) -> tuple[Part, Part, str]:
     """Read scikit-learn's 1797 digits of 8×8 pixels, which are part of its package. Values are scaled to 0..255.

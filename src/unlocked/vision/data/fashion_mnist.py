@@ -25,36 +25,26 @@ FILES = {
     "t10k-labels-idx1-ubyte.gz": "0402a96d92fd2663957122ceb108a494c5af83dab82d92729df917d7dec38c34",
 }
 NAMES = (
-    "tshirt(top)?",
-    "trousers?",
+    "tshirt|tshirttop",
+    "trouser|trousers",
     "pullover",
     "dress",
     "coat",
-    "sandals?",
+    "sandal|sandals",
     "shirt",
-    "sneakers?",
+    "sneaker|sneakers",
     "bag",
-    "ankleboots?",
+    "ankleboot|ankleboots",
 )
 
 
-def places(root: Path) -> list[Path]:
-    """Return the folders to search: torchvision's, Debian's, and those named after the data set, with subfolders."""
-    return [root / "FashionMNIST" / "raw", DEBIAN, *images.below(root, ["fashionmnist"])]
-
-
-def archives(root: Path) -> list[Path]:
-    """Return the four files, compressed or not, from the first folder that has them all; empty if there is none."""
-    names = [(name, name.removesuffix(".gz")) for name in FILES]
-    for place in places(root):
-        there = [next((place / name for name in both if (place / name).is_file()), None) for both in names]
-        if all(there):
-            return [path for path in there if path is not None]
+def find_files(root: Path) -> list[Path]:
+    """Return the four files, compressed or not, from the first folder that has them all; empty if none does."""
+    for place in (root / "FashionMNIST" / "raw", DEBIAN, *images.below(root, ["fashionmnist"])):
+        files = [place / name if (place / name).is_file() else place / name.removesuffix(".gz") for name in FILES]
+        if all(path.is_file() for path in files):
+            return files
     return []
-
-
-def is_there(root: Path) -> bool:
-    return bool(archives(root))
 
 
 @data_set(
@@ -68,19 +58,19 @@ def is_there(root: Path) -> bool:
     padding=2,
     folders=("fashionmnist",),
     names=NAMES,
-    archived=is_there,
+    archived=find_files,
     benchmark=True,
 )
 def fashion_mnist(root: Path, download: bool, verify: bool) -> Read:
     """Read Fashion-MNIST (Xiao et al. 2017) from its four published files, downloading them if they are missing."""
-    if not is_there(root):
+    if not find_files(root):
         from torchvision.datasets import FashionMNIST
 
-        place = places(root)[0]
+        place = root / "FashionMNIST" / "raw"
         missing = f"Fashion-MNIST is not in {place} and {DEBIAN}"
         advice = f"apt-get install dataset-fashion-mnist, or put its four .gz files into {place}"
         fetch(download, missing, advice, lambda: FashionMNIST(str(root), download=True))
-    files = archives(root)
+    files = find_files(root)
     place = files[0].parent
     arrays = [idx(path, sha256 if verify else None) for path, sha256 in zip(files, FILES.values(), strict=True)]
     for part, pixels, labels in (("train", arrays[0], arrays[1]), ("t10k", arrays[2], arrays[3])):

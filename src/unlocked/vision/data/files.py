@@ -63,27 +63,6 @@ def fetch(may: bool, missing: str, advice: str, download: Callable[[], object]) 
         raise DataError(f"{missing} and could not be downloaded ({one_line(error)}): {advice}") from error
 
 
-def fetch_batches(cifar: Any, found: Path | None, root: Path, download: bool, verify: bool) -> list[Path]:
-    """Return the batch files of CIFAR-10 or CIFAR-100, the test batch last.
-
-    `cifar` is torchvision's class of the data set, which has the URL, file names and MD5 sums. The files are in the
-    folder `found`; if that is None, they are downloaded into `root`.
-    """
-    from torchvision.datasets.utils import check_integrity, download_and_extract_archive
-
-    folder = found or root / cifar.base_folder
-    md5s = {folder / name: md5 for name, md5 in (*cifar.train_list, *cifar.test_list)}
-    if found is None:
-        missing = f"{cifar.__name__} is not (or not whole) in {folder}"
-        advice = f"unpack {cifar.url} into {root}"
-        archive = {"filename": cifar.filename, "md5": cifar.tgz_md5}
-        fetch(download, missing, advice, lambda: download_and_extract_archive(cifar.url, str(root), **archive))
-    for path, md5 in md5s.items():
-        if verify and not check_integrity(str(path), md5):
-            raise DataError(f"{path} is missing or damaged: its MD5 must be {md5}; delete {folder} to fetch it anew")
-    return list(md5s)
-
-
 def unpickled(paths: Sequence[Path], classes: int, first: int, key: str = "labels") -> tuple[np.ndarray, np.ndarray]:
     """Read the pickled batches of CIFAR or ImageNet32.
 

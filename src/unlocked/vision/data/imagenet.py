@@ -1,4 +1,8 @@
-"""ImageNet in full size and at 32 × 32 pixels."""
+"""ImageNet (ILSVRC 2012), ImageNet32 (Chrabaszcz et al. 2017) and Tiny ImageNet (Stanford CS231n).
+
+The first and the last are published as image files, which `images.find` finds. Their functions here are only called if
+there are none.
+"""
 
 from __future__ import annotations
 
@@ -10,54 +14,51 @@ from unlocked.vision.data import images
 from unlocked.vision.data.files import unpickled
 from unlocked.vision.data.registry import Read, data_set
 
-IMAGES = (1_281_167, 50_000)
-ARCHIVES = ("Imagenet32_train", "Imagenet32_val")
 ABOUT: dict[str, Any] = {
-    "classes": 1000,
-    "train": IMAGES[0],
-    "test": IMAGES[1],
     "mean": (0.485, 0.456, 0.406),
     "std": (0.229, 0.224, 0.225),
     "tested": ("val", "test"),
     "benchmark": True,
 }
-
-
+IMAGES = (1_281_167, 50_000)
+WHOLE = ABOUT | {"classes": 1000, "train": IMAGES[0], "test": IMAGES[1]}
 BATCHES = [*(f"train_data_batch_{i}" for i in range(1, 11)), "val_data"]
 OTHER_NAMES = ("imagenet1k", "ilsvrc2012", "ilsvrc", "imagenetobjectlocalizationchallenge", "imagenet100")
 
 
-@data_set(title="ImageNet", size=224, in_memory=False, folders=("imagenet", *OTHER_NAMES), **ABOUT)
+@data_set(title="ImageNet", size=224, in_memory=False, folders=("imagenet", *OTHER_NAMES), **WHOLE)
 def imagenet(root: Path, _download: bool, _verify: bool) -> Read:
-    """Report that ImageNet (ILSVRC 2012) is missing.
-
-    `images.find` finds the data set: JPEG files in train/<class>/ and val/<class>/, of all classes or some. This
-    function is only called if there are none.
-    """
+    """Report that ImageNet is missing."""
     base = root / "imagenet"
     advice = f"get ILSVRC 2012 from image-net.org and unpack it into {base}/train/<class>/ and {base}/val/<class>/"
     raise DataError(f"ImageNet is not (or not whole) in {base}: {advice}")
 
 
-def places(root: Path) -> list[Path]:
-    """Return the folders to search for ImageNet32's batches, in this order.
+@data_set(
+    title="Tiny ImageNet",
+    classes=200,
+    size=64,
+    train=100_000,
+    test=10_000,
+    padding=8,
+    folders=("tinyimagenet200", "tinyimagenet", "tinyimagenet64", "tinyimagenet32"),
+    lossless=False,
+    **ABOUT,
+)
+def tiny_imagenet(root: Path, _download: bool, _verify: bool) -> Read:
+    """Report that Tiny ImageNet is missing."""
+    advice = f"unpack http://cs231n.stanford.edu/tiny-imagenet-200.zip into {root}"
+    raise DataError(f"Tiny ImageNet is not (or not whole) in {root / 'tiny-imagenet-200'}: {advice}")
 
-    First `imagenet32`, then the folders of the unpacked archives inside and beside it, then other folders with the data
-    set's name.
-    """
-    base = root / "imagenet32"
-    others = images.below(root, ["imagenet32", "imagenet32train", "imagenet32val"])
-    return [base, *(base / archive for archive in ARCHIVES), *(root / archive for archive in ARCHIVES), *others]
+
+def find_batches(root: Path) -> dict[str, Path]:
+    """Return those of ImageNet32's batches that are there, by name."""
+    places = images.below(root, ["imagenet32", "imagenet32train", "imagenet32val"])
+    return {name: place / name for name in BATCHES for place in reversed(places) if (place / name).is_file()}
 
 
-def batches(root: Path) -> list[Path | None]:
-    """Return the paths of ImageNet32's batches, with None for each missing one."""
-    there = ([place / name for place in places(root)] for name in BATCHES)
-    return [next((path for path in paths if path.is_file()), None) for paths in there]
-
-
-def has_batches(root: Path) -> bool:
-    return all(batches(root))
+def has_all_batches(root: Path) -> bool:
+    return len(find_batches(root)) == len(BATCHES)
 
 
 @data_set(
@@ -65,23 +66,21 @@ def has_batches(root: Path) -> bool:
     size=32,
     padding=4,
     folders=("imagenet32", "imagenet32x32", "imagenet1k32x32", "downsampledimagenet32x32"),
-    archived=has_batches,
-    **ABOUT,
+    archived=has_all_batches,
+    **WHOLE,
 )
 def imagenet32(root: Path, _download: bool, verify: bool) -> Read:
-    """Read ImageNet at 32×32 pixels (Chrabaszcz et al. 2017) from ten training batches and a validation batch.
-
-    The images take 3.9 GB of memory.
-    """
+    """Read ImageNet32 from ten training batches and a validation batch. The images take 3.9 GB of memory."""
     base = root / "imagenet32"
-    files = [path for path in batches(root) if path is not None]
-    if len(files) < len(BATCHES):
-        lost = BATCHES[batches(root).index(None)]
-        advice = f"get {ARCHIVES[0]}.zip and {ARCHIVES[1]}.zip from image-net.org/download-images.php"
-        where = f"ImageNet32's {lost} is not in {', '.join(map(str, places(root)))}"
-        raise DataError(f"{where}: {advice} (an account is needed) and unpack them into {base}")
-    train = unpickled(files[:10], 1000, first=1)
-    test = unpickled(files[10:], 1000, first=1)
+    batches = find_batches(root)
+    if lost := [name for name in BATCHES if name not in batches]:
+        advice = "get Imagenet32_train.zip and Imagenet32_val.zip from image-net.org/download-images.php"
+        raise DataError(
+            f"ImageNet32's {lost[0]} is not in {base}: {advice} (an account is needed) and unpack them there"
+        )
+    *train_files, test_file = batches.values()
+    train = unpickled(train_files, 1000, first=1)
+    test = unpickled([test_file], 1000, first=1)
     counts = len(train[0]), len(test[0])
     if verify and counts != IMAGES:
         raise DataError(f"{base} holds {counts} training and test images instead of {IMAGES}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gzip
-import io
 import re
 import tarfile
 from collections.abc import Iterator
@@ -22,16 +21,16 @@ ARCHIVES = {  # largest images first, with the MD5 sums that torchvision lists
 }
 FOLDERS = ("imagenette2", "imagenette", "imagenette2320", "imagenette320", "imagenette2160", "imagenette160")
 NAMES = (
-    "n01440764|tench",
-    "n02102040|englishspringer",
-    "n02979186|cassetteplayer",
-    "n03000684|chainsaw",
-    "n03028079|church",
-    "n03394916|frenchhorn",
-    "n03417042|garbagetruck",
-    "n03425413|gaspump",
-    "n03445777|golfball",
-    "n03888257|parachute",
+    "tench|n01440764",
+    "englishspringer|n02102040",
+    "cassetteplayer|n02979186",
+    "chainsaw|n03000684",
+    "church|n03028079",
+    "frenchhorn|n03394916",
+    "garbagetruck|n03417042",
+    "gaspump|n03425413",
+    "golfball|n03445777",
+    "parachute|n03888257",
 )
 
 
@@ -75,9 +74,9 @@ def imagenette(root: Path, download: bool, verify: bool) -> Read:
     folder = kept.kept([str(archive)], archive.parent, ("imagenette", ""), lambda new: _unpack(archive, new), Path)
     if folder is None:
         raise DataError(f"{archive}: needs {archive.stat().st_size / 1e9:.1f} GB free beside it, to unpack its images")
-    if (found := images.find(DATASETS["imagenette"], folder)) is None:
+    if (copy := images.find(DATASETS["imagenette"], folder)) is None:
         raise DataError(f"{archive} has no images in train/<class>/ and val/<class>/")
-    return found.read(verify)
+    return copy.read(verify)
 
 
 def _unpack(archive: Path, folder: Path) -> None:
@@ -89,16 +88,10 @@ def _unpack(archive: Path, folder: Path) -> None:
         path.write_bytes(content)
 
 
-def _open_unzipped(archive: Path) -> io.BufferedIOBase:
-    """Open a file that may be gzipped. Unlike `tarfile`'s streams, `gzip` notices if it is cut off."""
-    with archive.open("rb") as file:
-        is_zipped = file.read(2) == b"\x1f\x8b"
-    return gzip.open(archive) if is_zipped else archive.open("rb")
-
-
 def _read_images(archive: Path) -> Iterator[tuple[str, bytes]]:
     """Yield the name, `<part>/<class>/<file>`, and the bytes of each image in an archive."""
-    with reading(archive), _open_unzipped(archive) as stream, tarfile.open(fileobj=stream, mode="r|*") as members:
+    # Unlike `tarfile`'s streams, `gzip` notices if a file is cut off.
+    with reading(archive), gzip.open(archive) as stream, tarfile.open(fileobj=stream, mode="r|") as members:
         for member in members:
             name = re.search(r"(?:^|/)((train|val)/\w+/\w+\.\w+)$", member.name)
             if name and member.isfile() and (file := members.extractfile(member)):

@@ -27,7 +27,6 @@ from unlocked.vision.data.registry import DATASETS, Description, Part, Read
 
 CLASSES = 50  # a folder with at least this many subfolders holds classes, so it is not searched for archives
 _SAMPLED = 8  # images of each part that show whether photographs were scaled
-DEPTH = 5  # levels searched below a data set's folder; the hub's cache has snapshots/<revision>/data/
 
 
 @dataclass(frozen=True)
@@ -43,7 +42,12 @@ class Found:
     def classes(self) -> int:
         """Number of classes in this copy, which may be incomplete."""
         there = np.concatenate([self.train.classes, self.test.classes])
-        return int(there.max()) + 1 if there.dtype.kind in "iu" else len(np.unique(there))
+        return int(there.max()) + 1 if self.train.is_numbered else len(np.unique(there))
+
+    @cached_property
+    def names(self) -> list[str]:
+        """Names of the classes in the order of their labels; empty for tables that have only numbers."""
+        return order_classes(self.about, self.train)
 
     @property
     def counts(self) -> tuple[int, int]:
@@ -88,22 +92,23 @@ class Found:
         """
         for part in (self.train, self.test) if verify else ():
             part.refuse_lost_files()
-        names = order_classes(self.about, np.unique(self.train.classes))
-        train, test = (self._part(*part, names) for part in (("train", self.train), ("test", self.test)))
+        train = self._part("train", self.train)
+        test = self._part("test", self.test)
         return train, test, self.source, self.copies
 
-    def _part(self, name: str, part: Encoded, names: list[Any]) -> Part:
-        labels = self._numbered(part, names)
+    def _part(self, name: str, part: Encoded) -> Part:
+        labels = self._numbered(part)
         if self.about.in_memory:
             return kept.array(part.files, self.folder, name, partial(_decode, part, self.about.channels)), labels
         return list_files(self.folder, name, part, labels)
 
-    def _numbered(self, part: Encoded, names: list[Any]) -> np.ndarray:
+    def _numbered(self, part: Encoded) -> np.ndarray:
         """Return integer labels from 0: the numbers in a table, or the positions of class names in `names`."""
-        if part.classes.dtype.kind in "iu":
+        if part.is_numbered:
             if part.classes.min() < 0 or part.classes.max() >= self.about.classes:
                 raise DataError(f"{part.files[0]}: its labels must be 0 to {self.about.classes - 1}")
             return part.classes.astype(np.int64)
+        names = self.names
         if len(names) > self.about.classes:
             raise DataError(f"{self.folder}: has {len(names)} classes, and {self.about.title} {self.about.classes}")
         if odd := sorted({*part.classes} ^ {*names}):
@@ -119,10 +124,12 @@ def describe_part(about: Description, classes: int, images: int) -> str:
     return f"{images} of {about.train} images" if images != about.train else ""
 
 
-def order_classes(about: Description, names: np.ndarray) -> list[Any]:
-    """Sort class names by the labels of the original data set, or leave their order if any of them is unknown."""
-    known = {name: place for name in names for place, own in enumerate(about.names) if is_called(own, name)}
-    return sorted(names, key=known.__getitem__) if len({*known.values()}) == len(names) else list(names)
+def order_classes(about: Description, train: Encoded) -> list[str]:
+    """Return the class names in the order of the original data set's labels, or alphabetically if any is unknown."""
+    names = [] if train.is_numbered else [*map(str, np.unique(train.classes))]
+    patterns = [*enumerate(about.names)]
+    labels = {name: label for name in names for label, pattern in patterns if re.fullmatch(pattern, plain(name))}
+    return sorted(names, key=labels.__getitem__) if len({*labels.values()}) == len(names) else names
 
 
 def list_files(folder: Path, name: str, part: Encoded, labels: np.ndarray) -> Part:
@@ -151,12 +158,9 @@ def find(about: Description, root: Path) -> Found | None:
     if not about.folders or about.archived(root):
         return None
     for folder in called(root, about.folders):
-        level = [folder]
-        for _ in range(DEPTH):
-            for place in level:
-                if parts := layouts.parts(place, about.tested):
-                    return Found(about, place, *parts)
-            level = [below for place in level for below in folders_in(place) if not _is_of_another(about, below)]
+        for place in layouts.search(folder, lambda below: not _is_of_another(about, below)):
+            if parts := layouts.parts(place, about.tested):
+                return Found(about, place, *parts)
     return None
 
 
@@ -186,10 +190,6 @@ def called(root: Path, names: Sequence[str]) -> list[Path]:
     """
     each = [(plain(root.resolve().name), root), *((plain(folder.name), folder) for folder in folders_in(root))]
     return [folder for _, folder in sorted((names.index(name), folder) for name, folder in each if name in names)]
-
-
-def is_called(pattern: str, name: Any) -> bool:
-    return re.fullmatch(pattern, plain(str(name))) is not None
 
 
 def plain(name: str) -> str:

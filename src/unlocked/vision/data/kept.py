@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import json
 import os
 import shutil
 import uuid
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import numpy as np
 
@@ -42,11 +43,18 @@ def array(files: Sequence[str], folder: Path, name: str, decode: Callable[[], np
     return once() if mapped is None else mapped
 
 
+def value(files: Sequence[str], folder: Path, name: str, compute: Callable[[], Any]) -> Any:
+    """Do the same for a small value that JSON can hold."""
+    text = functools.cache(lambda: json.dumps(compute()))
+    stored = kept(files, folder, (name, ".json"), lambda path: path.write_text(text()), Path.read_text)
+    return json.loads(stored or text())
+
+
 def kept(
     files: Sequence[str],
     folder: Path,
     name: tuple[str, str],
-    write: Callable[[Path], None],
+    write: Callable[[Path], object],
     read: Callable[[Path], T],
 ) -> T | None:
     """Return `read(path)` for a cached file or folder, creating it first with `write(path)` if necessary.
@@ -63,48 +71,36 @@ def kept(
     Returns:
         The result of `read`, or None if it cannot be stored, e.g. because the disk is full.
     """
+    from filelock import FileLock
+
     stats = [(os.path.relpath(path, folder), os.stat(path)) for path in files]
-    known = repr([(path, stat.st_size, stat.st_mtime_ns) for path, stat in stats])
-    file = f"-{hashlib.sha256(known.encode()).hexdigest()[:16]}".join(name)
+    listing = repr([(path, stat.st_size, stat.st_mtime_ns) for path, stat in stats])
+    file = f"-{hashlib.sha256(listing.encode()).hexdigest()[:16]}".join(name)
     places = folder / FOLDER, cache.cache_folder(folder)
     for place in places:
-        if (found := _found(place / file, read)) is not None:
-            return found
+        if (content := _read_whole(place / file, read)) is not None:
+            return content
     is_closed = not folder.stat().st_mode & 0o200  # respected even for root, who could write to it
     for place in places[is_closed:]:
-        with suppress(OSError), _alone(place):
-            if (found := _found(place / file, read)) is not None:  # created by another process in the meantime
-                return found
+        with suppress(OSError), FileLock(place / "lock"):
+            if (content := _read_whole(place / file, read)) is not None:  # another process was faster
+                return content
             _replace(place / file, name, write)
             return read(place / file)
     return None
 
 
-def _found(path: Path, read: Callable[[Path], T]) -> T | None:
+def _read_whole(path: Path, read: Callable[[Path], T]) -> T | None:
     """Return the cached content, or None if it is missing or incomplete."""
     with suppress(OSError, ValueError, EOFError):
         return read(path) if path.exists() else None
     return None
 
 
-@contextmanager
-def _alone(place: Path) -> Iterator[None]:
-    """Hold a lock on a folder, which is created if necessary.
-
-    On systems without file locks there is none, and several processes may do the same work.
-    """
-    place.mkdir(parents=True, exist_ok=True)
-    with (place / "lock").open("ab") as file:
-        with suppress(ImportError, OSError):
-            import fcntl
-
-            fcntl.flock(file, fcntl.LOCK_EX)
-        yield
-
-
-def _replace(path: Path, name: tuple[str, str], write: Callable[[Path], None]) -> None:
+def _replace(path: Path, name: tuple[str, str], write: Callable[[Path], object]) -> None:
     """Create a file or folder completely or not at all, and delete older versions of it."""
-    say(f"decoding the images once, into {path}")
+    if path.suffix != ".json":
+        say(f"decoding the images once, into {path}")
     new = path.with_name(f"{uuid.uuid4().hex}.partial")
     for old in (*path.parent.glob("-*".join(name)), *path.parent.glob("*.partial")):
         _remove(old)

@@ -27,8 +27,7 @@ SPLITS = {
     **dict.fromkeys(("test", "testing"), "test"),
     **dict.fromkeys(("val", "valid", "validation", "eval", "dev"), "val"),
 }
-USUAL = ("train", "training", "test", "val", "valid", "validation")
-AROUND = r"^ilsvrc\d+_img_|[ _-]?set$|\.x\d*$"  # removed from folder names: training_set, train.X1
+DEPTH = 5  # levels searched below a data set's folder; the hub's cache has snapshots/<revision>/data/
 HIDDEN = (".", "__", "@", "$", "lost+found")  # prefixes of files and folders created by systems and notebooks
 
 
@@ -39,6 +38,14 @@ class Encoded:
     files: Sequence[str]  # tables, or one file per image
     classes: np.ndarray  # number or name of each image's class
     column: str | None = None  # column of the tables that holds the images; None for image files
+
+    @property
+    def is_numbered(self) -> bool:
+        """Whether the classes are numbers, as in most tables, instead of names."""
+        return self.classes.dtype.kind in "iu"
+
+    def contents(self) -> Iterator[bytes]:
+        return (content for _, content in self)
 
     def lossy(self, first: bytes) -> set[str]:
         """Return the lossy formats used, judging by the first image's bytes and by the names of all files."""
@@ -85,6 +92,19 @@ def _visible(folder: Path | str, folders: bool) -> list[Path]:
 
 def folders_in(folder: Path) -> list[Path]:
     return _visible(folder, folders=True)
+
+
+def search(folder: Path, enters: Callable[[Path], bool] = lambda _: True) -> Iterator[Path]:
+    """Yield a folder and those of its subfolders that `enters` accepts, level by level."""
+    level = [folder]
+    for _ in range(DEPTH):
+        yield from level
+        level = [below for place in level for below in folders_in(place) if enters(below)]
+
+
+def compose(name: str) -> str:
+    """Return a name in Unicode's composed form: macOS and Linux store accents differently."""
+    return unicodedata.normalize("NFC", name)
 
 
 def _tables(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | None:
@@ -147,15 +167,11 @@ def _opened(path: Path) -> Iterator[tuple[Any, Callable[[list[str]], Iterable[An
             yield stream.schema, lambda columns: (batch.select(columns) for batch in stream)
 
 
-def find_part_folders(folder: Path) -> dict[str, list[Path]]:
-    """Find the subfolders of each part (`train`, `val`, `test`). Kaggle's ImageNet-100 has several for one part."""
-    parts: dict[str, list[Path]] = {}
-    for path in folders_in(folder):
-        if (part := SPLITS.get(re.sub(AROUND, "", path.name.lower()))) is not None:
-            parts.setdefault(part, []).append(path)
-    for part, found in parts.items():  # of folders with unusual names, one is used: they may be links to each other
-        parts[part] = [path for path in found if re.sub(r"\.x\d*$", "", path.name.lower()) in USUAL] or found[:1]
-    return parts
+def find_part_folders(folder: Path) -> dict[str, Path]:
+    """Find the subfolder of each part (`train`, `val`, `test`). Of several, it has the name that `SPLITS` has first."""
+    folders = sorted(folders_in(folder), key=lambda path: -len(path.name))  # so that `train` replaces `train_set`
+    by_name = {re.sub(r"^ilsvrc\d+_img_|[ _-]?set$", "", path.name.lower()): path for path in folders}
+    return {SPLITS[name]: by_name[name] for name in reversed(SPLITS) if name in by_name}
 
 
 def _pictures(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | None:
@@ -164,12 +180,10 @@ def _pictures(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | 
     test = next((part for part in tested if part in parts), None)
     if "train" not in parts or test is None:
         return None
-    train = by_class(*parts["train"])
-    held = find_classified(parts[test][0]) or by_class(*parts[test])
+    train = by_class(parts["train"])
+    held = find_classified(parts[test]) or by_class(parts[test])
     if {*held.classes} == {"images"} != {*train.classes}:
-        raise DataError(
-            f"{parts[test][0]}: images/ has images of unknown classes: val_annotations.txt is not beside it"
-        )
+        raise DataError(f"{parts[test]}: images/ has images of unknown classes: val_annotations.txt is not beside it")
     return (train, held) if len(train.files) and len(held.files) else None
 
 
@@ -181,40 +195,26 @@ def find_classified(folder: Path) -> Encoded | None:
     """
     tables = [folder / "val_annotations.txt", *(above / "LOC_val_solution.csv" for above in list(folder.parents)[:4])]
     table = next((path for path in tables if path.is_file()), None)
-    files = _files(folder / "images") or _own(folder)
+    files = _files(folder / "images") or _loose_files(folder)
     if table is None or not files:
         return None
-    with reading(table):
-        return Encoded(files, np.array(_classes(table.read_bytes(), [Path(path).stem for path in files])))
+    with reading(table):  # a line has an image's name, its class such as n01443537, and bounding boxes
+        classes = dict(re.findall(r"^(\w+)\S*?[\t,;](n\d+)", table.read_text("utf-8-sig"), re.MULTILINE))
+    if lost := [path for path in files if Path(path).stem not in classes]:
+        raise DataError(f"{table}: no line has the class of {Path(lost[0]).name}")
+    return Encoded(files, np.array([classes[Path(path).stem] for path in files]))
 
 
-def _classes(table: bytes, images: Sequence[str]) -> list[str]:
-    """Return the class of each image, e.g. `n01443537`, from a text file with one line per image.
-
-    The lines also contain bounding boxes. The file may have any separators, and be encoded as UTF-8 or UTF-16.
-    """
-    text = table.decode("utf-16" if table[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-    known = set(images)
-    lines = (re.findall(r"\w+", line) for line in text.splitlines())
-    named = ((name, words) for words in lines for name in words if re.fullmatch(r"n\d+", name))
-    classes = {word: name for name, words in named for word in words if word in known}
-    if lost := sorted(known - classes.keys()):
-        raise ValueError(f"no line has {lost[0]} and its class")
-    return [classes[image] for image in images]
-
-
-def by_class(*folders: Path) -> Encoded:
+def by_class(folder: Path) -> Encoded:
     """Find images that are sorted into one folder per class, in torchvision's order. Empty folders are ignored."""
-    each = [
-        (unicodedata.normalize("NFC", path.name), _files(path)) for folder in folders for path in folders_in(folder)
-    ]
-    if not any(files for _, files in each) and any(map(_own, folders)):
-        raise DataError(f"{folders[0]} has images of unknown classes: put them into a folder for each class")
+    each = [(compose(path.name), _files(path)) for path in folders_in(folder)]
+    if not any(files for _, files in each) and _loose_files(folder):
+        raise DataError(f"{folder} has images of unknown classes: put them into a folder for each class")
     names = np.repeat(np.array([name for name, _ in each], str), [len(files) for _, files in each])
     return Encoded([path for _, files in each for path in files], names)
 
 
-def _own(folder: Path) -> list[str]:
+def _loose_files(folder: Path) -> list[str]:
     """List the images directly in a folder."""
     return [str(path) for path in _visible(folder, folders=False) if _is_picture(path.name)]
 

@@ -7,10 +7,12 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import hashlib
+import io
 import itertools
+import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -21,14 +23,13 @@ from unlocked._utils.console import say
 from unlocked._utils.units import plural
 from unlocked.errors import DataError
 from unlocked.vision.data import images, kept, viewer
-from unlocked.vision.data.layouts import Encoded, folders_in
-from unlocked.vision.data.own_layouts import Layout, advise, compose, find_layout
+from unlocked.vision.data.layouts import Encoded, compose, folders_in
+from unlocked.vision.data.own_layouts import Layout, find_layout
 from unlocked.vision.data.registry import Description, Part, Read
 
-HELD_OUT = 5  # without a test set, one of this many images of each class is tested on
-SPLIT_SEED = 0  # of the choice of these images
+HELD_OUT = 5  # without a test set, one of this many images is tested on
 MEASURED = 2000  # at most this many training images give the mean and the standard deviation
-_SAMPLED = 20  # images by which losses are judged
+SAMPLED = 20  # images by which losses are judged
 NAMED = 3  # files that a message names
 
 
@@ -39,33 +40,57 @@ class OwnImages:
     about: Description
     layout: Layout
 
+    @property
+    def parts(self) -> dict[str, Encoded]:
+        """The training images and, if there are any, the test images."""
+        return {"train": self.layout.train} | ({"test": self.layout.test} if self.layout.test else {})
+
     @functools.cached_property
     def names(self) -> list[str]:
         """Names of the classes in the order of their labels; empty for tables that have only numbers."""
-        classes = self.layout.train.classes
-        return [] if classes.dtype.kind in "iu" else [*map(str, images.order_classes(self.about, np.unique(classes)))]
+        return images.order_classes(self.about, self.layout.train)
 
     @functools.cached_property
-    def labels(self) -> list[np.ndarray]:
-        """Labels of the training images and, if there are any, of the test images."""
-        return [self._number(part) for part in (self.layout.train, self.layout.test) if part is not None]
+    def labels(self) -> dict[str, np.ndarray]:
+        return {name: self._number(part) for name, part in self.parts.items()}
 
     @property
     def classes(self) -> int:
-        return 1 + max(int(labels.max()) for labels in self.labels)
+        return 1 + max(int(labels.max()) for labels in self.labels.values())
 
     @property
     def counts(self) -> tuple[int, int]:
         """Numbers of training and test images, with those that only decoding will show to be unreadable."""
+        count = len(self.labels["train"])
         if self.layout.test is not None:
-            return len(self.labels[0]), len(self.labels[1])
-        held = int(_hold_out(self.labels[0]).sum())
-        return len(self.labels[0]) - held, held
+            return count, len(self.labels["test"])
+        held = int(self._hold_out(np.ones(count, bool)).sum())
+        return count - held, held
 
     @property
     def source(self) -> str:
         """One line that says where the images are."""
         return str(self.layout.place)
+
+    @functools.cached_property
+    def digest(self) -> str:
+        """SHA-256 of the images' files, names and classes. Moving or copying the folder does not change it."""
+        sha = hashlib.sha256()
+        for name, part in self.parts.items():
+            contents = kept.value(part.files, self.layout.place, f"{name}.digest", functools.partial(_hash_files, part))
+            names = _list_names(part) if part.column is None else []
+            sha.update(ascii([contents, names, part.classes.tolist()]).encode())
+        return sha.hexdigest()
+
+    @functools.cached_property
+    def window(self) -> viewer.Window:
+        """The grey values of deep images that become black and white."""
+        if self.about.legacy:
+            return None
+        part = self.layout.train
+        headers = viewer.read_headers(part.contents())
+        window = kept.value(part.files, self.layout.place, "window", lambda: viewer.choose_window(headers))
+        return (window[0], window[1]) if window else None
 
     def read(self, verify: bool, size: int | None, threads: int) -> Read:
         """Return images of size × size pixels and their labels, like any reader of a data set (`registry.Read`)."""
@@ -73,92 +98,101 @@ class OwnImages:
         size = size or self._choose_size()
         parts = []
         left_out = list(self.layout.left_out)
-        for name, part, labels in zip(("train", "test"), self.layout[1:3], self.labels, strict=False):
-            assert isinstance(part, Encoded)
-            pixels, labels, lost = self._read_part(name, part, labels, size, threads)
-            parts.append((pixels, labels))
-            left_out += lost
-        files = plural(len(left_out), "file")
-        if left_out:
-            named = ", ".join(left_out[:NAMED]) + ", ..." * (len(left_out) > NAMED)
-            say(f"left out {files} without a readable image or a class: {named}{advise(left_out)}")
         notes = [] if self.about.is_folder else [images.describe_part(self.about, self.classes, self.counts[0])]
-        for doubt in filter(None, [self.layout.doubt, *self._list_losses(parts[0][0])]):
-            say(f"{self.source}: {doubt}")
-        if self.layout.test is None:
-            (pixels, labels) = parts[0]
-            held = _hold_out(parts[0][1])
-            parts = [(pixels[~held], labels[~held]), (pixels[held], labels[held])]
-            notes.append("a fifth held out for testing")
-        if not all(len(labels) for _, labels in parts):
-            raise DataError(f"{self.source}: has too few readable images for a training set and a test set")
+        for name, part in self.parts.items():
+            pixels, labels, is_shown = self._read_part(name, part, size, threads)
+            rows = np.flatnonzero(~is_shown).tolist()
+            left_out += [part.files[row] if part.column is None else f"row {row} of the {name} table" for row in rows]
+            if self.layout.test is None:
+                held = self._hold_out(is_shown)
+                parts += [(pixels[~held], labels[~held]), (pixels[held], labels[held])]
+                notes.append("a fifth held out for testing")
+            else:
+                parts.append((pixels, labels))
         if left_out:
+            files = plural(len(left_out), "file")
+            named = ", ".join([*left_out[:NAMED], "..."] if len(left_out) > NAMED else left_out)
+            say(f"left out {files} without a readable image or a class: {named}{viewer.advise(left_out)}")
             notes.append(f"{files} left out")
+        if not all(len(labels) for _, labels in parts):
+            right = "add some, or arrange them as train/<class>/ and test/<class>/"
+            raise DataError(f"{self.source}: has too few readable images for a training set and a test set: {right}")
         return parts[0], parts[1], self.source, ", ".join(filter(None, notes))
-
-    def _list_losses(self, pixels: np.ndarray) -> list[str]:
-        """Return how reading loses most of what the training images hold, judged by a sample of them."""
-        part = self.layout.train
-        if part.column is None:
-            part = Encoded(part.files[:: -(-len(part.files) // _SAMPLED)], part.classes)
-        opened = []
-        for _, content in itertools.islice(part, _SAMPLED):
-            with suppress(Exception):  # it was left out
-                image = viewer.open_image(content)
-                opened.append((max(image.size) > 2 * min(image.size), getattr(image, "n_frames", 1) > 2))
-        losses = {
-            "are over twice as long as wide, and only their central square is used": [long for long, _ in opened],
-            "have several frames, and only the first is used": [frames for _, frames in opened],
-            "are nearly blank in 8 bits on white: stretch 12-bit values, or give transparent ones a background": [
-                image.max() <= 16 or image.min() >= 240
-                for image in (pixels[:: len(pixels) // _SAMPLED + 1] if self.about.in_memory else ())
-            ],
-        }
-        return [f"most images {loss}" for loss, votes in losses.items() if 2 * sum(votes) > len(votes)]
 
     def _check(self, verify: bool) -> None:
         if self.about.is_folder and self.classes < 2:
             raise DataError(f"{self.source}: has one class; it needs a folder for each of two or more")
         if not self.about.is_folder and self.classes > self.about.classes:
             raise DataError(f"{self.source}: has {self.classes} classes, and {self.about.title} {self.about.classes}")
-        for part in (self.layout.train, self.layout.test):
-            if verify and part is not None:
-                part.refuse_lost_files()
+        for part in self.parts.values() if verify else ():
+            part.refuse_lost_files()
+        if self.layout.guess:
+            say(f"{self.source}: {self.layout.guess}")
+        self._check_losses()
+
+    def _check_losses(self) -> None:
+        """Refuse images that reading would blank, and say if it uses only a part of each. A sample of them decides."""
+        part = self.layout.train
+        if part.column is None:
+            part = Encoded(part.files[:: -(-len(part.files) // SAMPLED)], part.classes)
+        sample = [*viewer.read_headers(itertools.islice(part.contents(), SAMPLED))]
+        half = len(sample) / 2
+        if not self.about.legacy and sum(viewer.is_blanked(image, self.window) for image in sample) > half:
+            right = "give transparent ones a background, or stretch the values of deep ones"
+            raise DataError(f"{self.source}: most images are nearly blank in 8 bits on white: {right}")
+        if sum(max(image.size) > 2 * min(image.size) for image in sample) > half:
+            say(f"{self.source}: most images are over twice as long as wide, and only their central square is used")
+        if sum(getattr(image, "n_frames", 1) > 2 for image in sample) > half:
+            say(f"{self.source}: most images have several frames, and only the first is used")
 
     def _number(self, part: Encoded) -> np.ndarray:
         """Return labels from 0. Names are compared without regard to case, unless only that tells classes apart."""
-        if part.classes.dtype.kind in "iu":
+        if part.is_numbered:
             if part.classes.min() < 0:
                 raise DataError(f"{part.files[0]}: its labels must be 0 or more")
             return part.classes.astype(np.int64)
-        known = {name.casefold(): label for label, name in enumerate(self.names)}
-        known |= {name: label for label, name in enumerate(self.names)}
+        by_name = {name.casefold(): label for label, name in enumerate(self.names)}
+        by_name |= {name: label for label, name in enumerate(self.names)}
         present, of_each = np.unique(part.classes, return_inverse=True)
-        labels = [known.get(name, known.get(name.casefold())) for name in map(str, present)]
+        labels = [by_name.get(name, by_name.get(name.casefold())) for name in map(str, present)]
         if None in labels:
             odd = present[labels.index(None)]
             raise DataError(f"{self.source}: the class {odd} has test images but none to train: add some, or rename it")
         return np.array(labels, np.int64)[of_each]
 
+    def _hold_out(self, is_shown: np.ndarray) -> np.ndarray:
+        """Return a mask that holds out about a fifth of the readable images.
+
+        It depends on nothing but a file's name within its class, or in a table on the image's bytes. So an image stays
+        on its side whatever happens to the others.
+        """
+        if self.about.legacy:
+            return _hold_out_by_position(self.labels["train"][is_shown])
+        part = self.layout.train
+        if part.column is None:
+            return _draw_lots(map(os.fsencode, _list_names(part)))[is_shown]
+        return kept.array(part.files, self.layout.place, "held", lambda: _draw_lots(part.contents()))[is_shown]
+
     def _choose_size(self) -> int:
         """Return the usual size, or that of the largest training image if all are smaller."""
         largest = 0
-        for _, content in self.layout.train:
-            with suppress(Exception):  # it will be left out
-                largest = max(largest, min(viewer.open_image(content).size))
+        for image in viewer.read_headers(self.layout.train.contents()):
+            largest = max(largest, min(image.size))
             if largest >= self.about.size:
                 break
         return min(largest, self.about.size) or self.about.size
 
-    def _read_part(
-        self, name: str, part: Encoded, labels: np.ndarray, size: int, threads: int
-    ) -> tuple[np.ndarray, np.ndarray, list[str]]:
-        """Return the images of a part that can be decoded, their labels, and the locations of the others."""
+    def _read_part(self, name: str, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, ...]:
+        """Return the images of a part that can be decoded, their labels, and for each image whether it can."""
+        labels = self.labels[name]
         if not self.about.in_memory:
-            files, labels = images.list_files(self.layout.place, name, part, labels)
-            return files, labels, []
+            return *images.list_files(self.layout.place, name, part, labels), np.ones(len(labels), bool)
         decode = functools.cache(lambda: self._decode(part, size, threads))
-        form = f"{name}.{size}x{self.about.channels}{'' if self.about.is_folder else '.area'}"
+        form = f"{name}.{size}x{self.about.channels}"
+        if not self.about.is_folder:
+            form += ".area"
+        if self.window:
+            form += ".{}to{}".format(*self.window)
 
         def write(new: Path) -> None:
             new.mkdir()
@@ -169,9 +203,7 @@ class OwnImages:
             return np.load(folder / "0.npy", mmap_mode="c"), np.load(folder / "1.npy")
 
         pixels, is_shown = kept.kept(part.files, self.layout.place, (form, ""), write, read) or decode()
-        rows = np.flatnonzero(~is_shown).tolist()
-        lost = [part.files[row] if part.column is None else f"row {row} of the {name} table" for row in rows]
-        return pixels, labels[is_shown], lost
+        return pixels, labels[is_shown], is_shown
 
     def _decode(self, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, np.ndarray]:
         """Return the images that can be decoded, uint8 (N, channels, size, size), and for each image whether it can."""
@@ -187,28 +219,20 @@ class OwnImages:
 
     def _scale_all(self, part: Encoded, size: int, threads: int) -> Iterator[np.ndarray | None]:
         """Yield `_scale` of each image, with only a few files in memory at a time."""
-        contents = (content for _, content in part)
+        contents = part.contents()
         with ThreadPoolExecutor(threads) as pool:
             while some := list(itertools.islice(contents, 8 * threads)):
                 yield from pool.map(self._scale, some, itertools.repeat(size))
 
     def _scale(self, content: bytes, size: int) -> np.ndarray | None:
-        """Return the central square of an image as uint8 (channels, size, size), or None if it cannot be decoded."""
-        import torch
-
-        from unlocked.vision.data.splits import resized
-
-        mode = {1: "L", 3: "RGB"}[self.about.channels]
+        """Return an image as uint8 (channels, size, size), or None if it cannot be decoded."""
         try:
-            # Square images of a registered data set are scaled like those of the benchmarks.
-            by_area = not self.about.is_folder and len({*viewer.open_image(content).size}) == 1
-            image = viewer.show(content, mode, viewer.LARGE if by_area else 4 * size)
+            image = viewer.open_image(io.BytesIO(content))
+            return viewer.scale(image, self.about.channels, size, self.window, by_area=not self.about.is_folder)
         except MemoryError:
             raise
         except Exception:  # a damaged file can cause almost any
             return None
-        pixels = np.atleast_3d(np.asarray(image if by_area else viewer.fit(image, size))).transpose(2, 0, 1)
-        return pixels if pixels.shape[-1] == size else resized(torch.from_numpy(pixels.copy())[None], size)[0].numpy()
 
 
 def find(about: Description, root: Path) -> OwnImages | None:
@@ -218,20 +242,16 @@ def find(about: Description, root: Path) -> OwnImages | None:
         places = [(folder.name, folder) for folder in folders_in(root)] + [(root.resolve().name, root)]
         folder = next((folder for name, folder in places if compose(name) == wanted and folder.is_dir()), None)
         return None if folder is None else OwnImages(about, _sort(find_layout(folder, about.tested)))
-    folders = [] if not about.folders or about.archived(root) else images.called(root, about.folders)
-    layouts = []
-    errors = []
-    for folder in folders:
-        try:
-            layouts.append(find_layout(folder, about.tested))
-        except DataError as error:
-            errors.append(error)
-    whole = [layout for layout in layouts if layout.test is not None]
-    if not whole and (not folders or _can_read(about, root)):
+    folders = [] if about.archived(root) else images.called(root, about.folders)
+    if not folders:
         return None
-    if not layouts:
-        raise errors[0]
-    return OwnImages(about, (whole or layouts)[0])
+    try:
+        layout = find_layout(folders[0], about.tested)
+    except DataError:
+        if _can_read(about, root):
+            return None
+        raise
+    return None if layout.test is None and _can_read(about, root) else OwnImages(about, layout)
 
 
 def measure(about: Description, train: Part) -> Description:
@@ -267,10 +287,24 @@ def _sort(layout: Layout) -> Layout:
     return layout._replace(train=sort(layout.train), test=layout.test and sort(layout.test))
 
 
-def _hold_out(labels: np.ndarray) -> np.ndarray:
-    """Return which images are tested on: a fixed random fifth of each class, and at least one of two or more."""
+def _list_names(part: Encoded) -> list[str]:
+    """Return the path of each image file below the folder of its class, without the suffix."""
+    pairs = zip(part.files, part.classes, strict=True)
+    return [os.path.splitext(compose(path).rpartition(f"/{name}/")[2])[0] for path, name in pairs]
+
+
+def _hash_files(part: Encoded) -> str:
+    return hashlib.sha256(b"".join(hashlib.sha256(content).digest() for content in part.contents())).hexdigest()
+
+
+def _draw_lots(keys: Iterator[bytes]) -> np.ndarray:
+    return np.array([int.from_bytes(hashlib.sha256(key).digest()[:8]) % HELD_OUT == 0 for key in keys], bool)
+
+
+def _hold_out_by_position(labels: np.ndarray) -> np.ndarray:
+    """Return the mask of `Description.legacy`: a random fifth of each class, and at least one of two or more."""
     held = np.zeros(len(labels), bool)
     for label in np.unique(labels):
-        members = seeding.generator(SPLIT_SEED, "held out", int(label)).permutation(np.flatnonzero(labels == label))
+        members = seeding.generator(0, "held out", int(label)).permutation(np.flatnonzero(labels == label))
         held[members[: max(len(members) // HELD_OUT, min(1, len(members) - 1))]] = True
     return held

@@ -1,10 +1,12 @@
-"""Finds the images in a user's own folder, which may lack a test set and hold other files. Decodes nothing."""
+"""Finds the images in a user's own folder, which may lack a test set and hold other files. Decodes nothing.
+
+Folders that fit none of the known layouts, or several, are refused: a wrong guess would give wrong classes.
+"""
 
 from __future__ import annotations
 
 import os
 import re
-import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -13,12 +15,12 @@ import numpy as np
 
 from unlocked.errors import DataError
 from unlocked.vision.data import layouts, viewer
-from unlocked.vision.data.images import DEPTH
-from unlocked.vision.data.layouts import Encoded, folders_in
+from unlocked.vision.data.layouts import Encoded, compose, find_part_folders, folders_in
 
 RAW = (".dng", ".cr2", ".cr3", ".nef", ".arw", ".orf", ".rw2", ".raf", ".pef")  # only their previews could be read
-SUFFIXES = (*layouts.SUFFIXES, ".gif", ".avif", ".heic", ".heif", *RAW)
+SUFFIXES = (*layouts.SUFFIXES, ".gif", ".avif", *viewer.HEIF, *RAW)
 DOUBLES = (".thm", ".bak", "~", "_original", ".part", ".crdownload")  # thumbnails, backups, unfinished downloads
+FOLD = re.compile(r"(cv|k?fold|split|part|batch|shard)[ _-]*\d+", re.IGNORECASE)
 
 
 class Layout(NamedTuple):
@@ -28,7 +30,7 @@ class Layout(NamedTuple):
     train: Encoded
     test: Encoded | None  # None if there are no test images with classes
     left_out: list[str]  # files that are named like images, but have no class or no readable format
-    doubt: str = ""  # what was guessed, if the folders allow another reading
+    guess: str = ""  # how the folders were read, if they allow another reading
 
 
 def find_layout(folder: Path, tested: Sequence[str]) -> Layout:
@@ -36,185 +38,101 @@ def find_layout(folder: Path, tested: Sequence[str]) -> Layout:
 
     `tested` names the parts that can serve as test set; the first one whose images have classes is used.
     """
-    inner = _unwrap(folder)
-    untested = None
-    for place in _search(folder):
-        if (found := _in_place(place, tested)) is None:
-            continue
-        if not found.train.column:
-            found = found._replace(doubt=_doubt_classes(folders_in(_find_parts(place)["train"][0])))
-        if place not in (inner, *inner.parents) and any(
-            _find_parts(other) for other in _filled(place.parent) if other != place
-        ):
-            found = found._replace(doubt=f"only {place.name} is read, not the folders beside it")
-        if found.test is not None:
-            return found
-        if untested is None and (found.train.column or place in (inner, *inner.parents)):
-            untested = found
-    return untested or _in_folds(inner) or _beside_test(inner, tested) or _in_classes(inner, tested)
-
-
-def advise(left_out: Sequence[str]) -> str:
-    """Return the end of a message about files that were left out: what would make them readable, if anything."""
-    is_heif = any(viewer.is_heif(_read_head(path)) for path in left_out if os.path.isfile(path))
-    return "; for HEIC images, pip install pillow-heif" if is_heif and not viewer.reads_heif() else ""
-
-
-def compose(name: str) -> str:
-    """Return a name in Unicode's composed form: macOS and Linux store accents differently."""
-    return unicodedata.normalize("NFC", name)
-
-
-def _search(folder: Path) -> Iterator[Path]:
-    """Yield a folder and its subfolders, level by level."""
-    level = [folder]
-    for _ in range(DEPTH):
-        yield from level
-        level = [below for place in level for below in folders_in(place)]
+    place = _unwrap(folder)
+    layout = _in_parts(place, tested) or _in_tables(folder, tested) or _in_classes(place, tested)
+    if not layout.train.files:
+        raise DataError(f"{place} has no readable images in a folder for each class{viewer.advise(layout.left_out)}")
+    return layout
 
 
 def _unwrap(folder: Path) -> Path:
     """Descend while only one subfolder has images, as in `pets/pets/`, which unpacking an archive leaves."""
-    for _ in range(DEPTH):
-        filled = _filled(folder)
-        if len(filled) != 1 or not _filled(filled[0]):
-            break
-        folder = filled[0]
-    return folder
+    filled = _list_filled(folder)
+    return _unwrap(filled[0]) if len(filled) == 1 and _list_filled(filled[0]) else folder
 
 
-def _filled(folder: Path) -> list[Path]:
-    """List the subfolders that have images."""
-    return [below for below in folders_in(folder) if any(_images_below(below))]
-
-
-def _in_place(place: Path, tested: Sequence[str]) -> Layout | None:
-    """Find tables or the folders of parts. Tables without images may be notes on the images beside them."""
-    try:
-        tables = _in_tables(place, tested)
-    except DataError:
-        if (pictures := _in_parts(place, tested)) is None:
-            raise
-        return pictures
-    return tables if tables and tables.test else _in_parts(place, tested) or tables
-
-
-def _in_tables(place: Path, tested: Sequence[str]) -> Layout | None:
+def _in_tables(folder: Path, tested: Sequence[str]) -> Layout | None:
     """Find tables of the hub, which gives the label -1 to test images whose classes are secret."""
-    shards = layouts.find_shards(place)
-    if "train" not in shards:
-        return None
-    tests = (layouts.read_table(shards[part]) for part in tested if part in shards)
-    test = next((table for table in tests if (table.classes != -1).any()), None)
-    return Layout(place, layouts.read_table(shards["train"]), test, [])
+    for place in layouts.search(folder):
+        if "train" in (shards := layouts.find_shards(place)):
+            tests = (layouts.read_table(shards[part]) for part in tested if part in shards)
+            test = next((table for table in tests if (table.classes != -1).any()), None)
+            return Layout(place, layouts.read_table(shards["train"]), test, [])
+    return None
 
 
 def _in_parts(place: Path, tested: Sequence[str]) -> Layout | None:
-    """Find `train/<class>/`, with `test/<class>/` or without."""
-    parts = _find_parts(place)
-    if "train" not in parts:
+    """Find `train/<class>/` with `test/<class>/`, or beside folders that are no test set."""
+    parts = find_part_folders(place)
+    if "train" not in parts or (len(parts) == 1 and any(_list_images(parts["train"]))):  # a class of vehicles
         return None
-    if len(parts) == 1 and len(_filled(place)) > 1 and any(_images_in(parts["train"][0])):
-        return None  # a class of vehicles
-    train, left_out = _by_class(parts["train"])
-    if not train.files:
-        return None
-    for folders in (parts[part] for part in tested if part in parts):
-        test, lost = _by_class(folders)
-        if listed := layouts.find_classified(folders[0]):
+    classes = _list_filled(parts["train"])
+    train, left_out = _collect_classes([parts["train"]])
+    for folder in (parts[part] for part in tested if part in parts):
+        if listed := layouts.find_classified(folder):
             return Layout(place, train, listed, left_out)
-        names = {name.casefold() for name in test.classes}
-        if len(names) > 1 or names & {name.casefold() for name in train.classes}:  # not `test/unknown/`
-            return Layout(place, train, test, left_out + lost)
-    return Layout(place, train, None, left_out)
-
-
-def _find_parts(place: Path) -> dict[str, list[Path]]:
-    """Find the folders of each part, also if they are named like `seg_train` or wrapped as in `train/train/`."""
-    parts = layouts.find_part_folders(place)
-    for folder in folders_in(place):
-        if (part := _name_part(folder)) and part not in parts and _filled(folder):
-            parts[part] = [folder]
-    return {part: [_enter(folder) for folder in folders] for part, folders in parts.items()}
-
-
-def _name_part(folder: Path) -> str | None:
-    """Return the part that a word of a folder's name stands for, if any."""
-    words = (word.lower() for word in re.findall("[A-Z]?[a-z]+|[A-Z]+(?![a-z])", folder.name))
-    return next((layouts.SPLITS[word] for word in words if word in layouts.SPLITS), None)
-
-
-def _enter(folder: Path) -> Path:
-    """Return the subfolder that holds a part's class folders, if there is one, or else the part's folder."""
-    filled = _filled(folder)
-    is_wrapped = len(filled) == 1 and (_name_part(filled[0]) or filled[0].name.lower() == "images")
-    return filled[0] if is_wrapped and _filled(filled[0]) else folder
-
-
-def _in_folds(place: Path) -> Layout | None:
-    """Find `fold_0/<class>/`, `fold_1/<class>/` and so on."""
-    folders = _filled(place)
-    is_fold = re.compile(r"(cv|k?fold|split|part|batch|shard)[ _-]*\d+", re.IGNORECASE).fullmatch
-    if not (folders and all(is_fold(folder.name) and len(_filled(folder)) > 1 for folder in folders)):
-        return None
-    train, left_out = _by_class(folders)
-    return Layout(place, train, None, left_out, f"{folders[0].name} to {folders[-1].name} are joined")
-
-
-def _beside_test(place: Path, tested: Sequence[str]) -> Layout | None:
-    """Find `<class>/` with `test/<class>/`."""
-    folders = _filled(place)
-    names = {folder.name.casefold() for folder in folders if not _name_part(folder)}
-    parts = {
-        folder: part
-        for folder in folders
-        if (part := _name_part(folder)) in tested and names & {below.name.casefold() for below in _filled(folder)}
-    }
-    if not parts:
-        return None
-    train, left_out = _collect((folder.name, folder) for folder in folders if folder not in parts)
-    test, lost = _by_class([min(parts, key=lambda folder: tested.index(parts[folder]))])
-    return Layout(place, train, test, left_out + lost)
-
-
-def _doubt_classes(folders: Sequence[Path]) -> str:
-    """Return why these folders may not be classes, or an empty text."""
-    if named := [folder.name for folder in folders if _name_part(folder) in ("test", "val")]:
-        return f"{named[0]} counts as a class; if it is a test set, give it a folder for each class"
-    inner = [{below.name for below in folders_in(folder) if not _name_part(below)} for folder in folders]
-    if len(inner) > 1 and len(common := sorted(set.intersection(*inner))) > 1:
-        return f"{folders[0].name} to {folders[-1].name} count as classes, not their subfolders such as {common[0]}"
-    return ""
+        test, lost = _collect_classes([folder])
+        if len({*test.classes}) > 1 or _has_class_of(folder, classes):  # not `test/unknown/`
+            return Layout(place, train, test, left_out + lost, _describe_guess(classes))
+    for folder in _list_filled(place):
+        if folder not in parts.values():
+            right = "call it test if it is a test set, or else move it away"
+            raise DataError(f"{folder} has images that would be neither trained nor tested on: {right}")
+    return Layout(place, train, None, left_out, _describe_guess(classes))
 
 
 def _in_classes(place: Path, tested: Sequence[str]) -> Layout:
-    """Find `<class>/`, or `<class>/train/` with `<class>/test/`."""
-    folders = _filled(place)
-    parts = {folder.name: layouts.find_part_folders(folder) for folder in folders}
-    if folders and all("train" in own for own in parts.values()):
-        of_part = {
-            part: _collect((name, below) for name, own in parts.items() for below in own.get(part, ()))
-            for part in ("train", *tested)
-        }
-        train, left_out = of_part["train"]
-        test, lost = next((of_part[part] for part in tested if of_part[part][0].files), (None, []))
-    else:
-        train, left_out = _by_class([place])
-        test = None
-        lost = []
-    named = layouts.find_part_folders(place)
-    if train.files and not ("train" in named and len(named) > 1):
-        return Layout(place, train, test, left_out + lost, _doubt_classes(folders))
-    where = named.get("train", [place])[0]
-    if any(_images_in(where)):
-        raise DataError(f"{where} has images of unknown classes: put them into a folder for each class")
-    raise DataError(f"{where} has no readable images in a folder for each class{advise(left_out)}")
+    """Find `<class>/`, also beside `test/<class>/` or below `fold_0/`, `fold_1/`; or `<class>/train/`."""
+    folders = _list_filled(place)
+    if folders and all(FOLD.fullmatch(folder.name) and len(_list_filled(folder)) > 1 for folder in folders):
+        for folder in _list_filled(folders[0]):
+            _refuse_part_as_class(folder)
+        train, left_out = _collect_classes(folders)
+        return Layout(place, train, None, left_out, f"{folders[0].name} to {folders[-1].name} are joined")
+    inner = {folder.name: find_part_folders(folder) for folder in folders}
+    if folders and all("train" in parts and len(_list_filled(parts["train"])) < 2 for parts in inner.values()):
+        train, left_out = _collect((name, parts["train"]) for name, parts in inner.items())
+        tests = (_collect((name, parts[part]) for name, parts in inner.items() if part in parts) for part in tested)
+        test, lost = next((pair for pair in tests if pair[0].files), (None, []))
+        return Layout(place, train, test, left_out + lost)
+    parts = find_part_folders(place)
+    beside = [parts[part] for part in tested if part in parts and _has_class_of(parts[part], folders)]
+    classes = [folder for folder in folders if folder not in beside]
+    for folder in classes:
+        _refuse_part_as_class(folder)
+    train, left_out = _collect((folder.name, folder) for folder in classes)
+    test, lost = _collect_classes(beside[:1]) if beside else (None, [])
+    return Layout(place, train, test, [*left_out, *lost, *_list_images(place)], _describe_guess(classes))
 
 
-def _by_class(folders: Sequence[Path]) -> tuple[Encoded, list[str]]:
+def _refuse_part_as_class(folder: Path) -> None:
+    """Raise `DataError` for a class that rather is a training or test set, such as `seg_train/`, or that holds one."""
+    words = {word.lower() for word in re.findall("[A-Z]?[a-z]+|[A-Z]+(?![a-z])", folder.name)}
+    is_part = folder.name.lower() in ("test", "val", "validation") or (
+        words & {*layouts.SPLITS} and _list_filled(folder)
+    )
+    if is_part or "train" in find_part_folders(folder):
+        right = "move it away, or arrange the images as train/<class>/ and test/<class>/"
+        raise DataError(f"{folder} would count as a class, but seems to hold a training or test set: {right}")
+
+
+def _describe_guess(classes: Sequence[Path]) -> str:
+    """Return a line if all classes have the same subfolders, which might be meant as classes instead."""
+    inner = [{below.name for below in folders_in(folder)} for folder in classes]
+    if len(inner) > 1 and len(common := sorted(set.intersection(*inner))) > 1:
+        return f"{classes[0].name} to {classes[-1].name} count as classes, not their subfolders such as {common[0]}"
+    return ""
+
+
+def _has_class_of(test: Path, classes: Sequence[Path]) -> bool:
+    names = {compose(folder.name).casefold() for folder in classes}
+    return any(compose(folder.name).casefold() in names for folder in _list_filled(test))
+
+
+def _collect_classes(folders: Sequence[Path]) -> tuple[Encoded, list[str]]:
     """Return the images in the class folders of some folders, and the files that are left out."""
-    found, left_out = _collect((below.name, below) for folder in folders for below in folders_in(folder))
-    return found, left_out + [path for folder in folders for path in _images_in(folder)]
+    images, left_out = _collect((below.name, below) for folder in folders for below in folders_in(folder))
+    return images, left_out + [path for folder in folders for path in _list_images(folder)]
 
 
 def _collect(classes: Iterable[tuple[str, Path]]) -> tuple[Encoded, list[str]]:
@@ -224,7 +142,7 @@ def _collect(classes: Iterable[tuple[str, Path]]) -> tuple[Encoded, list[str]]:
     left_out = []
     for name, folder in classes:
         for place in sorted(place for place, _ in layouts.walk(folder)):
-            for path in _images_in(place):
+            for path in _list_images(place):
                 if not path.lower().endswith(RAW) and viewer.can_open(path):
                     files.append(path)
                     names.append(compose(name))
@@ -233,24 +151,15 @@ def _collect(classes: Iterable[tuple[str, Path]]) -> tuple[Encoded, list[str]]:
     return Encoded(files, np.array(names, str)), left_out
 
 
-def _images_below(folder: Path) -> Iterator[str]:
-    for place, _ in layouts.walk(folder):
-        yield from _images_in(place)
+def _list_filled(folder: Path) -> list[Path]:
+    """List the subfolders that have images."""
+    return [below for below in folders_in(folder) if any(any(_list_images(place)) for place, _ in layouts.walk(below))]
 
 
-def _images_in(folder: Path | str) -> Iterator[str]:
-    """Yield the files directly in a folder that are images by their names or by their first bytes."""
+def _list_images(folder: Path | str) -> Iterator[str]:
+    """Yield the files directly in a folder that are images by their names or by their content."""
     with os.scandir(folder) as entries:
         paths = sorted(entry.path for entry in entries if not entry.name.startswith(".") and not entry.is_dir())
     for path in paths:
-        if path.lower().endswith(SUFFIXES):
+        if path.lower().endswith(SUFFIXES) or (not path.lower().endswith(DOUBLES) and viewer.can_open(path)):
             yield path
-        elif not path.lower().endswith(DOUBLES) and os.path.isfile(path) and os.access(path, os.R_OK):
-            head = _read_head(path)
-            if viewer.is_heif(head) or viewer.is_readable(head):
-                yield path
-
-
-def _read_head(path: str) -> bytes:
-    with open(path, "rb", buffering=0) as file:
-        return file.read(viewer.HEAD)

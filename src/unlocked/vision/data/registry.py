@@ -19,7 +19,6 @@ from unlocked.errors import DataError, SettingError, choose
 
 AUGMENTATIONS = ("crop_flip", "none")
 FOLDER = "folder:"  # how the names of users' folders begin
-REPLACEABLE = ("cifar100", "imagenette")  # users have registered these themselves, and their registrations hold
 
 # Training or test set: images, uint8 (N, channels, size, size) or the paths of N files, and N integer labels from 0.
 Part: TypeAlias = tuple[np.ndarray, np.ndarray]
@@ -28,14 +27,13 @@ Read: TypeAlias = tuple[Part, Part, str] | tuple[Part, Part, str, str]
 Reader: TypeAlias = Callable[[Path, bool, bool], Read]  # arguments: root, download, verify, as in `load`
 
 
-def nowhere(_root: Path) -> bool:
-    """Return False: the default of `archived`, for data sets whose authors publish them as image files."""
+def _has_no_archive(_root: Path) -> bool:
     return False
 
 
 @dataclass(frozen=True)
 class Description:
-    """What is known about a data set without reading it.
+    """What is known about a data set without reading it. It is pickled for workers in other processes.
 
     Attributes:
         name: Name in settings and on the command line.
@@ -54,12 +52,16 @@ class Description:
         tested: Parts that can serve as test set; the first one that a copy has is used.
         lossless: Whether the original images are free of lossy compression. If so, JPEG copies are reported as such.
         names: Class names in the order of their labels, as regular expressions for lower-case letters and digits.
-            Without them, the classes of a copy are numbered alphabetically.
+            The first alternative is the one that is shown. Without them, the
+            classes of a copy are numbered alphabetically.
         archived: Returns whether the authors' archive is in a given folder of data sets. It is preferred to copies.
         editions: Shorter sides, in pixels, of the smaller editions of a data set that is not kept in memory.
         packed: Returns the archive in a given folder of data sets that `read` would unpack, or None.
         benchmark: Whether image files are decoded exactly as stored, and must all be whole and of one size if they are
             kept in memory. If not, they are read as a viewer shows them, scaled and cropped (see `own`).
+        digest: Of own images that `there` has found: a digest of their files.
+        legacy: Whether own images are read as for records that have no such digest: the held-out ones are chosen by
+            their position, and grey values of 16 bits are taken to use them all.
     """
 
     name: str
@@ -78,14 +80,20 @@ class Description:
     tested: tuple[str, ...] = ("test", "val")
     lossless: bool = True
     names: tuple[str, ...] = ()
-    archived: Callable[[Path], bool] = nowhere
+    archived: Callable[[Path], object] = _has_no_archive
     editions: tuple[int, ...] = ()
     packed: Callable[[Path], Path | None] | None = None
     benchmark: bool = False
+    digest: str = ""
+    legacy: bool = False
 
     @property
     def channels(self) -> int:
         return len(self.mean)
+
+    @property
+    def class_names(self) -> tuple[str, ...]:
+        return tuple(pattern.partition("|")[0] for pattern in self.names)
 
     @property
     def is_folder(self) -> bool:
@@ -145,10 +153,7 @@ def data_set(**about: Any) -> Callable[[Reader], Reader]:
     """
 
     def register(read: Reader) -> Reader:
-        if read.__name__ in DATASETS and _is_replaceable(read):
-            return read
-        taken = [name for name, known in DATASETS.items() if not _is_replaceable(known.read)]
-        name = registry.name_of("data set", read, taken, ("root", "download", "verify"))
+        name = registry.name_of("data set", read, DATASETS, ("root", "download", "verify"))
         new = Description(name, read, **about)
         least = min(new.classes, new.channels, new.size, new.train, new.test)
         has_scale = len(new.std) == new.channels and all(std > 0 for std in new.std)
@@ -158,12 +163,8 @@ def data_set(**about: Any) -> Callable[[Reader], Reader]:
             (new.augmentation not in AUGMENTATIONS, f"must have one of the augmentations {', '.join(AUGMENTATIONS)}"),
             (new.padding < 0, "must have a padding of 0 or more"),
         )
-        registry.check("data set", name, taken, *problems)
+        registry.check("data set", name, DATASETS, *problems)
         DATASETS[name] = new
         return read
 
     return register
-
-
-def _is_replaceable(read: Reader) -> bool:
-    return read.__name__ in REPLACEABLE and read.__module__ == f"{__package__}.{read.__name__}"

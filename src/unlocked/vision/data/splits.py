@@ -8,12 +8,13 @@ this seed, which seeds a CPU generator, so it is the same on every device and do
 from __future__ import annotations
 
 import dataclasses
+import io
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 import numpy as np
 import torch
@@ -22,6 +23,9 @@ from torch import Tensor
 
 from unlocked.vision.data import viewer
 from unlocked.vision.data.files import in_colours, reading
+
+if TYPE_CHECKING:
+    from PIL.Image import Image
 
 Indices: TypeAlias = Tensor | np.ndarray | Sequence[int]
 Scale: TypeAlias = tuple[float, ...]
@@ -62,12 +66,17 @@ class _Batches:
 
     def _serve(self, indices: Tensor, seeds: Sequence[int] | None) -> tuple[Tensor, Tensor]:
         pixels = self._pixels(indices, None if self.augmentation == "none" else seeds)
-        shift, divisor = _normaliser(self.mean, self.std, pixels.device)
-        return torch.sub(pixels, shift).div_(divisor), self.labels.index_select(0, indices)
+        return normalise(pixels, self.mean, self.std), self.labels.index_select(0, indices)
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
         """Return uint8 images (B, C, H, W). With L seeds they are augmented, each seed for B / L consecutive images."""
         raise NotImplementedError
+
+
+def normalise(pixels: Tensor, mean: Scale, std: Scale) -> Tensor:
+    """Return normalised float32 images (B, C, H, W) for values of 0 to 255."""
+    shift, divisor = _normaliser(mean, std, pixels.device)
+    return torch.sub(pixels, shift).div_(divisor)
 
 
 # For tiny nets a batch takes microseconds, so everything that does not depend on the batch is cached.
@@ -169,6 +178,7 @@ class StreamedSplit(_Batches):
     size: int = 224
     threads: int = 2
     as_shown: bool = False  # whether images are decoded as a viewer shows them, or as they are stored
+    window: viewer.Window = None
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
         samples = _draw(2**62, len(indices), seeds).tolist() if seeds else [None] * len(indices)
@@ -178,22 +188,21 @@ class StreamedSplit(_Batches):
 
     def _image(self, index: int, seed: int | None) -> np.ndarray:
         """Decode one image to uint8 (size, size, 3). It is augmented unless the seed is None."""
-        from PIL import Image
+        import PIL.Image
         from torchvision.transforms import functional
 
         path = Path(self.files[index])
-        shape = [self.size, self.size]
         with reading(path):
             if self.as_shown:
-                image = viewer.show(path.read_bytes())
+                image = viewer.show(viewer.open_image(io.BytesIO(path.read_bytes())), window=self.window)
             else:
-                with Image.open(path) as opened:
+                with PIL.Image.open(path) as opened:
                     image = in_colours(opened, "RGB")
         if seed is None:
-            image = functional.resize(image, round(self.size * 256 / 224))
-            return np.asarray(functional.center_crop(image, shape))
+            return crop_centre(image, self.size)
         generator = torch.Generator().manual_seed(seed)
-        image = functional.resized_crop(image, *_random_box(image.height, image.width, generator), size=shape)
+        box = _random_box(image.height, image.width, generator)
+        image = functional.resized_crop(image, *box, size=[self.size, self.size])
         return np.asarray(functional.hflip(image) if torch.rand((), generator=generator) < 0.5 else image)
 
     def to(self, device: str | torch.device) -> StreamedSplit:
@@ -204,6 +213,13 @@ class StreamedSplit(_Batches):
         paths = map(Path, self.files)
         lines = sorted(f"{path.parent.name}/{path.name}\t{path.stat().st_size}" for path in paths)
         yield np.frombuffer("\n".join(lines).encode(), np.uint8)
+
+
+def crop_centre(image: Image, size: int) -> np.ndarray:
+    """Resize the shorter side of an image to 256/224 of `size`, and return its centre, uint8 (size, size, 3)."""
+    from torchvision.transforms import functional
+
+    return np.asarray(functional.center_crop(functional.resize(image, round(size * 256 / 224)), [size, size]))
 
 
 def _random_box(height: int, width: int, generator: torch.Generator) -> tuple[int, int, int, int]:
@@ -240,7 +256,9 @@ class Dataset:
             decoded batch by batch, it covers names and sizes of the files instead.
         copies: How the images differ from the original, e.g. `JPEG copies` or `100 of 1000 classes`; empty if they
             do not.
-        class_names: Names of the classes of own images, in the order of their labels; otherwise empty.
+        class_names: Names of the classes in the order of their labels; empty if only their numbers are known.
+        digest: Of own images, the digest of their files; empty if they were read in the legacy way.
+        window: Of own images, the grey values of more than 8 bits that have become black and white.
     """
 
     name: str
@@ -253,6 +271,8 @@ class Dataset:
     checksum: str
     copies: str = ""
     class_names: tuple[str, ...] = ()
+    digest: str = ""
+    window: viewer.Window = None
 
     def to(self, device: str | torch.device) -> Dataset:
         """Return the data set with both splits on another device."""

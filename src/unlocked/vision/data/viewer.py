@@ -8,143 +8,177 @@ from __future__ import annotations
 import functools
 import importlib
 import io
-import re
+import os
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, TypeAlias
 
 import numpy as np
 
 if TYPE_CHECKING:
     from PIL.Image import Image
 
-JPEG = b"\xff\xd8\xff"
-HEIF = rb"....ftyp(hei[cxms]|hev[cx]|m[is]f1)"  # the format of iPhones
-# How the files of each format begin. Names often lie, e.g. when a browser saves WebP as `.jpg`.
-SIGNATURES = (
-    JPEG,
-    rb"\x89PNG",
-    rb"GIF8[79]a",
-    rb"BM.{13}\0\0\0",
-    rb"II[*+]\0|MM\0[*+]",  # TIFF
-    rb"RIFF....WEBP",
-    rb"P[1-6]\s",  # PBM, PGM, PPM
-    rb"....ftypavi[fs]",
-    rb"\0\0\0\x0cjP",  # JPEG 2000
-)
+Window: TypeAlias = tuple[float, float] | None  # the grey values of more than 8 bits that become black and white
+FORMATS = ("PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "PPM", "JPEG2000", "HEIF")  # besides JPEG
+HEIF = (".heic", ".heif")
 ENDS = (b"\xff\xd9", b"IEND\xaeB`\x82")  # of whole JPEG and PNG files
-SCAN_HEADERS = (b"\xff\xc4", b"\xff\xda")  # in JPEG files: Huffman table, start of scan
-HEAD = 32  # bytes that suffice to tell the format
+MODES = {1: "L", 3: "RGB"}  # by the number of channels
 LARGE = 4096  # pixels; JPEG images with a shorter side below twice this can be decoded in full
 
 
 @functools.cache
-def reads_heif() -> bool:
-    """Return whether HEIF images can be read, which needs the optional package pillow-heif."""
-    try:
+def list_formats() -> list[str]:
+    """Return those of `FORMATS` that Pillow can read here. HEIF needs the optional package pillow-heif."""
+    from PIL import Image
+
+    with suppress(ImportError):
         importlib.import_module("pillow_heif").register_heif_opener()
-    except ImportError:
-        return False
-    return True
+    Image.init()
+    return [name for name in FORMATS if name in Image.OPEN]
 
 
-def is_heif(head: bytes) -> bool:
-    return re.match(HEIF, head, re.DOTALL) is not None
+def advise(left_out: Iterable[str]) -> str:
+    """Return the end of a message about files that were left out: what would make them readable, if anything."""
+    needs_heif = any(path.lower().endswith(HEIF) for path in left_out) and "HEIF" not in list_formats()
+    return "; for HEIC images, pip install pillow-heif" if needs_heif else ""
 
 
-def is_readable(head: bytes) -> bool:
-    """Return whether a file that begins with these bytes is an image in a format that `show` reads."""
-    return reads_heif() if is_heif(head) else re.match(b"|".join(SIGNATURES), head, re.DOTALL) is not None
+def open_image(file: IO[bytes]) -> Image:
+    """Read the header of an image. A file that is none can raise any exception."""
+    from PIL import Image, JpegImagePlugin
+
+    file.seek(0)
+    if (start := file.read(3)) == b"\xff\xd8\xff":
+        # `Image.open` refuses the 200 million pixels of some phones, which are never decoded in full here.
+        # The marker of the end lets the decoder finish a truncated file.
+        return JpegImagePlugin.JpegImageFile(io.BytesIO(start + file.read() + ENDS[0]))
+    return Image.open(file, formats=list_formats())
 
 
 def can_open(path: str) -> bool:
-    """Return whether a file has the header of an image. Of files that end properly, only a few bytes are read."""
-    with open(path, "rb", buffering=0) as file:
-        if not is_readable(file.read(HEAD)):
-            return False
-        file.seek(max(0, file.seek(0, io.SEEK_END) - HEAD))
-        if file.read().endswith(ENDS):
-            return True
-        file.seek(0)
-        with suppress(Exception):
-            return min(open_image(file.read()).size) > 0
+    """Return whether a file is an image. Of files that end like one, only a few bytes are read."""
+    if os.path.isfile(path):
+        with suppress(Exception), open(path, "rb") as file:
+            file.seek(-len(ENDS[1]), io.SEEK_END)
+            return file.read().endswith(ENDS) or min(open_image(file).size) > 0
     return False
 
 
-def show(content: bytes, mode: str = "RGB", least: int = LARGE) -> Image:
-    """Decode an image, or the first of several in a file, to 8 bits per channel in `mode` (`L` or `RGB`).
+def read_headers(contents: Iterable[bytes]) -> Iterable[Image]:
+    """Yield those encoded images that can be opened."""
+    for content in contents:
+        with suppress(Exception):
+            yield open_image(io.BytesIO(content))
+
+
+def is_deep(image: Image) -> bool:
+    """Return whether an image has grey values of more than 8 bits."""
+    return image.mode[0] in "IF"
+
+
+def choose_window(images: Iterable[Image]) -> Window:
+    """Return one window for all deep images of a data set, so that a darker image stays darker; None if there are none.
+
+    It begins at 0, unless there are negative values or its lower half would be empty. For integers it spans the 8, 10,
+    12 or more bits that they use; for other numbers, at least 1.
+    """
+    extremes = []
+    for image in filter(is_deep, images):
+        with suppress(OSError, SyntaxError):  # damaged pixels
+            values = _read_values(image)
+            extremes += [values.min().item(), values.max().item()]
+    if not extremes:
+        return None
+    low = min(extremes)
+    high = max(extremes)
+    black = low if low < 0 or (high > 1 and high / 2 < low < high) else 0
+    if isinstance(sum(extremes), int):
+        return black, black + next(2**bits - 1 for bits in range(8, 34, 2) if 2**bits > high - black)
+    return black, max(high, black + 1)
+
+
+def is_blanked(image: Image, window: Window) -> bool:
+    """Return whether an image that was just opened is nearly blank because of its transparency or its depth."""
+    has_16_bits = ";16" in str(getattr(image, "tile", ""))  # of colours, Pillow reads only the upper 8
+    if not (has_16_bits or is_deep(image) or _is_transparent(image)):
+        return False
+    with suppress(OSError, SyntaxError):
+        pixels = np.asarray(show(image, window=window))
+        return bool(pixels.min() >= 240 if _is_transparent(image) else pixels.max() <= 16)
+    return False
+
+
+def show(image: Image, channels: int = 3, least: int = LARGE, window: Window = None) -> Image:
+    """Decode an image, or the first of several in a file, to 8 bits per channel.
 
     JPEG images are decoded at a half to an eighth of their size, which is faster, if `least` pixels remain on each
     side. A file that has nothing to show can raise any exception.
     """
     from PIL import ImageOps
 
-    image = _load(content, least)
-    with suppress(Exception):  # viewers ignore damaged EXIF data
-        ImageOps.exif_transpose(image, in_place=True)
-    profile = image.info.get("icc_profile")
-    return _in_srgb(_on_white(_in_eight_bits(image)), profile).convert(mode)
-
-
-def fit(image: Image, size: int) -> Image:
-    """Scale the central square of an image to size × size pixels."""
-    from PIL.Image import Resampling
-
-    side = min(image.size)
-    left = (image.width - side) // 2
-    top = (image.height - side) // 2
-    method = Resampling.BOX if side >= 2 * size else Resampling.BICUBIC
-    return image.resize((size, size), method, (left, top, left + side, top + side))
-
-
-def open_image(content: bytes) -> Image:
-    """Read the header of an image. Raises `ValueError` if it has none of the known formats."""
-    from PIL import Image, JpegImagePlugin
-
-    if not is_readable(content[:HEAD]):
-        raise ValueError(f"its {len(content)} bytes are no image")
-    if content.startswith(JPEG):
-        # `Image.open` refuses the 200 million pixels of some phones, which are never decoded in full here.
-        # The marker of the end lets the decoder finish a truncated file.
-        return JpegImagePlugin.JpegImageFile(io.BytesIO(content + b"\xff\xd9"))
-    return Image.open(io.BytesIO(content))
-
-
-def _load(content: bytes, least: int, mend: bool = True) -> Image:
-    """Decode the pixels of an image; of a truncated one, those that are there."""
-    image = open_image(content)
-    if image.format == "JPEG":
-        image.draft(None, (least, least))
+    image.draft(None, (least, least))
     try:
         image.load()
     except (OSError, SyntaxError):
-        if image.info.get("progressive") and mend:  # cut in the header of a scan: the earlier scans are whole
-            return _load(content[: max(map(content.rfind, SCAN_HEADERS))], least, mend=False)
         # Pillow's own switch for truncated files is global, and would hide damage to benchmarks.
         vars(image)["tile"] = []
         if image.getbbox() is None:
             raise
-    return image
+    with suppress(Exception):  # viewers ignore damaged EXIF data
+        ImageOps.exif_transpose(image, in_place=True)
+    profile = image.info.get("icc_profile")
+    return _in_srgb(_on_white(_in_eight_bits(image, window)), profile).convert(MODES[channels])
 
 
-def _in_eight_bits(image: Image) -> Image:
-    """Scale grey values of 16 bits, or of 0 to 1, to 8 bits. Values of unknown range are stretched."""
+def scale(image: Image, channels: int, size: int, window: Window, by_area: bool) -> np.ndarray:
+    """Return the central square of what `show` shows, as uint8 (channels, size, size).
+
+    With `by_area`, a square image is scaled like those of the benchmarks.
+    """
+    import torch
+    from PIL.Image import Resampling
+
+    from unlocked.vision.data.splits import resized
+
+    if by_area and image.width == image.height:
+        pixels = np.atleast_3d(np.array(show(image, channels, window=window))).transpose(2, 0, 1)
+        return resized(torch.from_numpy(pixels)[None], size)[0].numpy()
+    image = show(image, channels, 4 * size, window)
+    side = min(image.size)
+    left = (image.width - side) // 2
+    top = (image.height - side) // 2
+    method = Resampling.BOX if side >= 2 * size else Resampling.BICUBIC
+    square = image.resize((size, size), method, (left, top, left + side, top + side))
+    return np.atleast_3d(np.asarray(square)).transpose(2, 0, 1)
+
+
+def _read_values(image: Image) -> np.ndarray:
+    return np.nan_to_num(np.asarray(image), posinf=0, neginf=0)
+
+
+def _in_eight_bits(image: Image, window: Window) -> Image:
+    """Map a window of deep grey values to 8 bits. Without one, it is all 16 bits, or else the image's own range."""
     from PIL import Image
 
-    if image.mode[0] not in "IF":
+    if not is_deep(image):
         return image
-    values = np.nan_to_num(np.asarray(image), posinf=0, neginf=0)
-    if image.mode.startswith("I;16") or (image.mode == "I" and image.format in ("PNG", "PPM")):
+    values = _read_values(image)
+    if window is None and (image.mode.startswith("I;16") or (image.mode == "I" and image.format in ("PNG", "PPM"))):
         return Image.fromarray((values // 257).astype(np.uint8))
-    low = min(0.0, float(values.min()))
-    high = max(1.0, float(values.max()))
-    return Image.fromarray(np.round((values.astype(np.float64) - low) * (255 / (high - low))).astype(np.uint8))
+    black, white = window or (min(0.0, float(values.min())), max(1.0, float(values.max())))
+    levels = np.round((values.astype(np.float64) - black) * (255 / (white - black)))
+    return Image.fromarray(levels.clip(0, 255).astype(np.uint8))
+
+
+def _is_transparent(image: Image) -> bool:
+    return image.mode in ("RGBA", "LA", "PA") or "transparency" in image.info
 
 
 def _on_white(image: Image) -> Image:
     """Replace transparent parts by white. The colours stored for them are arbitrary."""
     from PIL import Image
 
-    if image.mode not in ("RGBA", "LA", "PA") and "transparency" not in image.info:
+    if not _is_transparent(image):
         return image
     return Image.alpha_composite(Image.new("RGBA", image.size, "white"), image.convert("RGBA")).convert("RGB")
 
@@ -155,10 +189,9 @@ def _in_srgb(image: Image, profile: bytes | None) -> Image:
 
     if profile and image.mode in ("RGB", "CMYK", "P"):
         with suppress(ImageCms.PyCMSError, OSError, ImportError):
-            own = ImageCms.ImageCmsProfile(io.BytesIO(profile))
-            if "sRGB" not in ImageCms.getProfileDescription(own):
+            source = ImageCms.ImageCmsProfile(io.BytesIO(profile))
+            if "sRGB" not in ImageCms.getProfileDescription(source):
                 colours = image.convert("RGB") if image.mode == "P" else image
-                return (
-                    ImageCms.profileToProfile(colours, own, ImageCms.createProfile("sRGB"), outputMode="RGB") or image
-                )
+                target = ImageCms.createProfile("sRGB")
+                return ImageCms.profileToProfile(colours, source, target, outputMode="RGB") or image
     return image

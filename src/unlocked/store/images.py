@@ -1,0 +1,64 @@
+"""The images of a record or checkpoint: whether they have changed since, and how to read them as its training did.
+
+`provenance.data.digest` identifies the files of own images. Where it is missing, they were read in the legacy way
+(`Description.legacy`), and only their checksum tells whether they are the same.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from unlocked.papers.run import Data, Run
+from unlocked.vision import data as vision_data
+
+if TYPE_CHECKING:
+    from unlocked.vision.data import Dataset
+
+
+def are_own(run: Run) -> bool:
+    """Return whether a run trains on a user's images. All copies of a benchmark count as that benchmark."""
+    return run.data_set is not None and not vision_data.DATASETS[run.data_set.name].benchmark
+
+
+def describe(data: Dataset) -> dict[str, str]:
+    """Return `provenance.data` of a summary."""
+    facts = {"name": data.name, "source": data.source, "checksum": data.checksum, "copies": data.copies}
+    return facts | {"digest": data.digest} if data.digest else facts
+
+
+def is_legacy(summary: Mapping[str, Any]) -> bool:
+    return "digest" not in summary["provenance"]["data"]
+
+
+def have_changed(summary: Mapping[str, Any], run: Run) -> bool:
+    """Return whether the run's own images here are other than those of a summary. False if there are none here."""
+    recorded = summary["provenance"]["data"]
+    if run.data_set is None or not are_own(run) or recorded["checksum"] == "none":
+        return False
+    root = os.path.abspath(run.runtime.data_root)
+    if is_legacy(summary):
+        checksum = vision_data.compute_legacy_checksum(run.data_set.name, root, **_select(run.data_set))
+        return checksum not in (None, recorded["checksum"])
+    return vision_data.there(run.data_set.name, root, False).digest not in ("", recorded["digest"])
+
+
+def bind_to_files(run: Run, checkpoints: Iterable[Mapping[str, Any]]) -> Run:
+    """Return `run.with_local_data()`, in the legacy way if it began so. `checkpoints` are the summaries of its own."""
+    began_so = are_own(run) and any(is_legacy(summary) and not have_changed(summary, run) for summary in checkpoints)
+    return run.with_local_data(legacy=began_so)
+
+
+def load_as_recorded(summary: Mapping[str, Any], run: Run) -> Dataset:
+    """Load a run's data set from its `runtime.data_root`, as the training of this summary has read it."""
+    assert run.data_set is not None
+    runtime = run.runtime
+    how: dict[str, Any] = {"device": run.device, "threads": max(2, runtime.threads), "verify": runtime.verify_data}
+    legacy = is_legacy(summary)
+    return vision_data.load(run.data_set.name, runtime.data_root, legacy=legacy, **how, **_select(run.data_set))
+
+
+def _select(data: Data) -> dict[str, Any]:
+    """Return the arguments of `vision.data.load` that decide the checksum."""
+    return {"size": data.shape["size"], "train_limit": data.train_limit, "test_limit": data.test_limit}

@@ -1,0 +1,71 @@
+"""CIFAR-10 and CIFAR-100 (Krizhevsky 2009), from their "python versions"."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from unlocked.errors import DataError
+from unlocked.vision.data import images
+from unlocked.vision.data.files import fetch, unpickled
+from unlocked.vision.data.registry import Read, data_set
+
+FILES = {10: (*(f"data_batch_{i}" for i in range(1, 6)), "test_batch"), 100: ("train", "test")}
+ABOUT: dict[str, Any] = {"size": 32, "train": 50_000, "test": 10_000, "padding": 4, "benchmark": True}
+
+
+def find_batches(classes: int, root: Path) -> Path | None:
+    """Return the folder with all batch files: torchvision's, or one in a folder named after the data set."""
+    places = images.below(root, [f"cifar{classes}{ending}" for ending in ("batchespy", "python", "")])
+    return next((place for place in places if all((place / name).is_file() for name in FILES[classes])), None)
+
+
+def fetch_batches(classes: int, root: Path, download: bool, verify: bool) -> list[Path]:
+    """Return the batch files, the test batch last. If they are missing, they are downloaded into `root`."""
+    from torchvision import datasets
+    from torchvision.datasets.utils import check_integrity, download_and_extract_archive
+
+    cifar = getattr(datasets, f"CIFAR{classes}")  # has the URL, file names and MD5 sums
+    if (folder := find_batches(classes, root)) is None:
+        folder = root / cifar.base_folder
+        missing = f"{cifar.__name__} is not (or not whole) in {folder}"
+        unpack = partial(download_and_extract_archive, cifar.url, str(root), filename=cifar.filename, md5=cifar.tgz_md5)
+        fetch(download, missing, f"unpack {cifar.url} into {root}", unpack)
+    md5s = {folder / name: md5 for name, md5 in (*cifar.train_list, *cifar.test_list)}
+    for path, md5 in md5s.items():
+        if verify and not check_integrity(str(path), md5):
+            raise DataError(f"{path} is missing or damaged: its MD5 must be {md5}; delete {folder} to fetch it anew")
+    return list(md5s)
+
+
+@data_set(
+    title="CIFAR-10",
+    classes=10,
+    mean=(0.4914, 0.4822, 0.4465),
+    std=(0.2470, 0.2435, 0.2616),
+    folders=("cifar10",),
+    names=("airplane|plane", "automobile|car", "bird", "cat", "deer", "dog", "frog", "horse", "ship", "truck"),
+    archived=partial(find_batches, 10),
+    **ABOUT,
+)
+def cifar10(root: Path, download: bool, verify: bool) -> Read:
+    """Read CIFAR-10."""
+    *train, test = fetch_batches(10, root, download, verify)
+    return unpickled(train, 10, first=0), unpickled([test], 10, first=0), str(test.parent)
+
+
+@data_set(
+    title="CIFAR-100",
+    classes=100,
+    mean=(0.5071, 0.4865, 0.4409),
+    std=(0.2673, 0.2564, 0.2762),
+    folders=("cifar100",),
+    archived=partial(find_batches, 100),
+    **ABOUT,
+)
+def cifar100(root: Path, download: bool, verify: bool) -> Read:
+    """Read CIFAR-100 with its 100 fine labels, which number the classes alphabetically."""
+    files = fetch_batches(100, root, download, verify)
+    train, test = (unpickled([path], 100, first=0, key="fine_labels") for path in files)
+    return train, test, str(files[0].parent)
