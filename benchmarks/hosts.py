@@ -36,7 +36,9 @@ from torch.distributed.algorithms.model_averaging.averagers import PeriodicModel
 from torch.nn.parallel import DistributedDataParallel
 from torch.nn.utils import parameters_to_vector
 
+from unlocked.errors import MachineError
 from unlocked.gossip import AsyncGossip
+from unlocked.gossip.distributed.averaging import LOG
 from unlocked.gossip.distributed.exchange import Memory
 from unlocked.vision.models import build
 
@@ -259,11 +261,19 @@ class Host:
             self.found["steps"].append(self.now())
             if self.rank == 0 and job.mean_at is not None and self.now() > job.mean_at and "mean" not in self.found:
                 self.found["mean"] = self.timed(self.gossip.mean)[0]
-        self.found["average"], self.found["workers"] = self.timed(self.gossip.average_)
+        self.found["average"], self.found["workers"] = self.timed(self.average)
         watcher.join()
         self.found["final"] = parameters_to_vector(self.model.parameters()).detach()
         self.save()
         time.sleep(PATIENCE)
+
+    def average(self) -> int:
+        """Return the number of workers in the final mean, or 1 if this one has to keep its own model."""
+        try:
+            return self.gossip.average_()
+        except MachineError as error:
+            LOG.warning("%s", error)
+            return 1
 
     def timed(self, call: Callable[[], Any]) -> tuple[float, Any]:
         before = self.now()

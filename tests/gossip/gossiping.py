@@ -26,9 +26,9 @@ import torch
 import torch.distributed as dist
 from torch import nn
 
-from unlocked.errors import SettingError
+from unlocked.errors import MachineError, SettingError
 from unlocked.gossip import AsyncGossip
-from unlocked.gossip.distributed import async_gossip, averaging, parameters, wire
+from unlocked.gossip.distributed import async_gossip, averaging, parameters, start, wire
 from unlocked.gossip.distributed.exchange import Memory
 
 os.environ.setdefault("GLOO_SOCKET_IFNAME", wire.LOOPBACK)
@@ -138,7 +138,7 @@ def train(
     """
     model, gossip = begin(rank, **options)
     with gossip:
-        start = values(model)
+        first = values(model)
         if hit is not None and rank == hit[0]:
             threading.Timer(hit[2], os.kill, [os.getpid(), hit[1]]).start()
         for step in range(steps[0] + steps[1] * rank):
@@ -149,7 +149,7 @@ def train(
         stand_still(gossip)
         before = values(model)
         workers = gossip.average_(3 * gossip.timeout)
-        result = {"start": start, "before": before, "workers": workers, "after": values(model)}
+        result = {"start": first, "before": before, "workers": workers, "after": values(model)}
     return result | {"statistics": gossip.statistics(), "alive": alive(gossip)}
 
 
@@ -220,7 +220,7 @@ def record(rank: int, lockstep: bool, dtype: torch.dtype, steps: int = 40) -> di
             stack.enter_context(patch)
         model, gossip = begin(0, dtype=dtype, momentum=lockstep, wait=True, strength=4.0, rate=1.0 if lockstep else 4.0)
         stack.enter_context(gossip)
-        start = gossip._vectors.x.tolist()
+        first = gossip._vectors.x.tolist()
         events = gossip._vectors.events
         own = gossip._averaging
         torch.manual_seed(rank)
@@ -238,16 +238,21 @@ def record(rank: int, lockstep: bool, dtype: torch.dtype, steps: int = 40) -> di
                 gossip._wait(lambda due=step + 1: (own.asked + own.answered).total() == due)
         own.hold()
         state = gossip.state_dict()
-    return {"start": start, "events": events, "x": state["x"].tolist(), "x_tilde": state["x_tilde"].tolist()}
+    return {"start": first, "events": events, "x": state["x"].tolist(), "x_tilde": state["x_tilde"].tolist()}
 
 
-def leave(rank: int, folder: str) -> dict[str, Any]:
-    """Gossip twice with the same model.
+def fail(call: Callable[..., Any], *arguments: Any) -> str:
+    """Return the message of the `MachineError` that a call raises, or "" if it succeeds."""
+    try:
+        call(*arguments)
+    except MachineError as error:
+        return str(error)
+    return ""
 
-    The first time rank 1 fails early. The second time it trains on while the others call `average_`.
-    """
+
+def leave(rank: int) -> dict[str, Any]:
+    """Gossip twice with the same model. The first time rank 1 fails early."""
     model, first = begin(rank)
-    done = Path(folder) / "done"
     services = [child.pid for child in psutil.Process().children()]
     with contextlib.suppress(ZeroDivisionError), first:
         for step in range(30):
@@ -255,32 +260,88 @@ def leave(rank: int, folder: str) -> dict[str, Any]:
             first.step()
             if rank == 1 and step == 10:
                 raise ZeroDivisionError
-        first.average_()
+        assert first.average_() == 2
     with AsyncGossip(model, torch.optim.SGD(model.parameters(), lr=0.01), timeout=10) as second:
         gradient(model)
         second.step()
-        begun = time.monotonic()
-        while rank == 1 and not done.exists() and time.monotonic() < begun + 20:
-            gradient(model, 0.01)
-            second.step()
-        workers = second.average_(1.0)
-        seconds = time.monotonic() - begun
-        done.touch()
-    result = {"lost": first.statistics()["lost"], "alive": alive(first), "services": services}
-    return result | {"workers": workers, "took": seconds}
+        workers = second.average_()
+    return {"lost": first.statistics()["lost"], "alive": alive(first), "services": services, "workers": workers}
+
+
+def lag(rank: int) -> dict[str, Any]:
+    """Let rank 1 make steps, none of which reaches x, for twice as long as either timeout while rank 0 waits."""
+    model, gossip = begin(rank, timeout=3.0, every=1000)
+    with gossip:
+        for _ in range(1 + 60 * rank):
+            gradient(model, 0.1)
+            gossip.step()
+        before = values(model)
+        return {"before": before, "workers": gossip.average_(3.0), "after": values(model)}
+
+
+def idle(rank: int, fails: bool, has_outer: bool) -> dict[str, Any]:
+    """Train and average. With `fails`, rank 0 first calls `average_` in vain, as rank 1 waits for it elsewhere."""
+    model, gossip = begin(rank, every=3, rate=1e-9, momentum=False, outer=halve if has_outer else None)
+    with gossip:
+        for _ in range(8):
+            gradient(model)
+            gossip.step()
+        before = values(model)
+        error = fail(gossip.average_, 0.2) if fails and rank == 0 else ""
+        is_unchanged = values(model) == before
+        dist.barrier()
+        return {"error": error, "is_unchanged": is_unchanged, "workers": gossip.average_(), "after": values(model)}
+
+
+def halve(x: list[torch.Tensor]) -> torch.optim.Optimizer:
+    return torch.optim.SGD(x, lr=0.5)
+
+
+def wake_too_late(rank: int) -> Any:
+    """Stop rank 1's process until rank 0 has ended with its mean. Return its workers, or rank 1's error."""
+    model, gossip = begin(rank, timeout=1.0)
+    sleeper = psutil.Process(start.all_gather(os.getpid(), None)[1])
+    with gossip:
+        before = values(model)
+        if rank == 1:
+            dist.barrier()
+            return fail(gossip.average_), values(model) == before
+        sleeper.suspend()
+        workers = gossip.average_()
+    sleeper.resume()
+    dist.barrier()
+    return workers
 
 
 def lose_the_service(rank: int) -> dict[str, Any]:
-    """Train while the pairing service, rank 0's only child process, is killed halfway."""
-    model, gossip = begin(rank)
+    """Kill the service, rank 0's only child process, then train and ask for means. At last, break the averagings."""
+    model, gossip = begin(rank, rate=4.0, wait=True)
     with gossip:
-        for step in range(40):
-            gradient(model, 0.002)
+        if rank == 0:
+            psutil.Process().children()[0].kill()
+        gossip._wait(lambda: gossip._service.failure, 100)
+        for _ in range(20):
+            gradient(model)
             gossip.step()
-            if rank == 0 and step == 20:
-                psutil.Process().children()[0].kill()
-        gossip._wait(lambda: False, 5)
-        return {"workers": gossip.average_(), "statistics": gossip.statistics()}
+            dist.barrier()
+        before = values(model)
+        result = {"errors": [fail(gossip.average_), fail(gossip.mean)], "is_unchanged": values(model) == before}
+        result["statistics"] = gossip.statistics()
+        gossip._averaging.fail(MemoryError("no room"))
+        gradient(model)
+        return result | {"step": fail(gossip.step)}
+
+
+def start_apart(rank: int) -> str:
+    """Start three ranks, of which the last learns no neighbour's address. Return the error message."""
+    start.PROOF_SECONDS = 0.0
+    if rank == 2:
+        averaging.Averaging.locate = lambda *_: None
+    try:
+        begin(rank, timeout=1.0)
+    except SettingError as error:
+        return str(error)
+    return ""
 
 
 def lose_the_connection(rank: int) -> dict[str, Any]:
@@ -431,6 +492,10 @@ def nodes(rank: int, kind: str) -> dict[str, Any]:
             optimizer.step()
             all_begin(step)
         before = shown(model)
+        if rank < 2:  # the other worker does not come yet
+            assert "no mean" in fail(gossip.average_, 0.2)
+            assert shown(model) == before
+        dist.barrier()
         workers = gossip.average_()
         result = {"before": before, "workers": workers, "after": shown(model)}
     return result | {"averagings": gossip.statistics()["averagings"]}

@@ -117,6 +117,10 @@ def in_transformers():
     best = [flatten(net.from_pretrained(f"full/{rank}/checkpoint-4").parameters()) for rank in (0, 1)]
     torch.testing.assert_close(FINAL[-1], sum(best) / 2)
     assert train(patience=9, resume=True) == 20
+    trainer = transformers.Trainer(net(config), transformers.TrainingArguments(FOLDER), train_dataset=dataset)
+    trainer.add_callback(GossipCallback())  # too late to share out the batches
+    with pytest.raises(ValueError, match="shard"):
+        trainer.train()
 
 
 def in_accelerate():

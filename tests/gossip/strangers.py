@@ -12,7 +12,7 @@ from typing import Any
 import psutil
 import torch
 import torch.distributed as dist
-from gossiping import begin, gradient
+from gossiping import begin, fail, gradient
 from torch import Tensor, nn
 
 from unlocked.gossip import AsyncGossip
@@ -175,13 +175,14 @@ def upset_the_service(rank: int) -> dict[str, Any]:
         dist.barrier()
         if rank == 0:
             gossip._service.say("timed")
-        workers = gossip.average_(100.0) if rank == 1 else gossip._wait(lambda: False, 100.0) + 1
+            gossip._wait(lambda: gossip._service.failure, 100.0)
+        error = fail(gossip.average_)
         gradient(model)
         gossip.step()
         deadline = time.monotonic() + 100
         while psutil.Process().children() and time.monotonic() < deadline:
             time.sleep(0.01)
-        return {"workers": workers, "state": gossip.statistics()["gossip"], "left": len(psutil.Process().children())}
+        return {"error": error, "state": gossip.statistics()["gossip"], "left": len(psutil.Process().children())}
 
 
 def fine_tune(rank: int) -> dict[str, Any]:

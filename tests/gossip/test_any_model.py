@@ -97,7 +97,8 @@ def test_buffers_and_frozen_weights_end_equal_or_are_named(tmp_path: Path) -> No
 def test_an_error_in_the_service_ends_it_with_a_message(tmp_path: Path) -> None:
     """All workers learn the reason, also one that waits for a mean, and train on."""
     for result in run(tmp_path, 2, strangers.upset_the_service):
-        assert (result["workers"], result["left"]) == (1, 0)
+        assert "TypeError" in result["error"]
+        assert result["left"] == 0
         assert result["state"].startswith("the gossip service has failed: TypeError")
 
 

@@ -122,27 +122,51 @@ def test_thirty_runs_ten_with_kills(tmp_path: Path) -> None:
         assert {result["workers"] for result in alive} <= {workers, workers - bool(hit)}
 
 
-def test_who_ends_early_or_never_comes(tmp_path: Path) -> None:
-    """A worker that fails does not disturb the others; one that never calls `average_` costs them only their timeout.
-
-    Afterwards the same model can be used for gossip again.
-    """
-    results = run(tmp_path, 3, gossiping.leave, str(tmp_path))
-    assert all(not result["alive"] for result in results)
-    for rank in (0, 2):
-        assert results[rank]["lost"][1] == "ended"
-        assert results[rank]["workers"] == 2
-        assert 0.5 < results[rank]["took"] < 8
-    assert results[1]["workers"] == 1
+def test_who_ends_early(tmp_path: Path) -> None:
+    """A worker that fails does not disturb the others. Afterwards the same model can be used for gossip again."""
+    results = run(tmp_path, 3, gossiping.leave)
+    assert [(result["alive"], result["workers"]) for result in results] == [(False, 3)] * 3
+    assert results[0]["lost"][1] == results[2]["lost"][1] == "ended"
     assert results[0]["services"]
     assert not any(map(psutil.pid_exists, results[0]["services"]))
 
 
-def test_without_the_service_training_goes_on(tmp_path: Path) -> None:
+def test_the_mean_waits_for_a_worker_that_makes_steps(tmp_path: Path) -> None:
+    fast, slow = run(tmp_path, 2, gossiping.lag)
+    assert fast["workers"] == slow["workers"] == 2
+    assert fast["after"] == slow["after"]
+    np.testing.assert_allclose(fast["after"], np.mean([fast["before"], slow["before"]], axis=0), atol=1e-6)
+
+
+@pytest.mark.parametrize("has_outer", [False, True])
+def test_a_mean_that_fails_changes_neither_the_model_nor_the_next_mean(tmp_path: Path, has_outer: bool) -> None:
+    first, second = run(tmp_path / "failed", 2, gossiping.idle, True, has_outer)
+    expected, _ = run(tmp_path / "undisturbed", 2, gossiping.idle, False, has_outer)
+    assert "worker 1" in first["error"]
+    assert first["is_unchanged"]
+    assert first["workers"] == second["workers"] == 2
+    assert first["after"] == second["after"] == pytest.approx(expected["after"], abs=1e-6)
+
+
+def test_who_was_left_behind_gets_no_mean_of_its_own(tmp_path: Path) -> None:
+    workers, (error, is_unchanged) = run(tmp_path, 2, gossiping.wake_too_late)
+    assert (workers, is_unchanged) == (1, True)
+    assert "rank 1 has no mean" in error
+
+
+def test_without_the_service_gossip_goes_on_and_means_fail(tmp_path: Path) -> None:
+    """Without its averagings, a worker does not train on."""
     for result in run(tmp_path, 2, gossiping.lose_the_service):
-        assert result["workers"] == 1
-        assert result["statistics"]["steps"] == 40
+        assert ["service is lost" in error for error in result["errors"]] == [True, True]
+        assert result["is_unchanged"]
+        assert result["statistics"]["steps"] == 20
+        assert result["statistics"]["averagings"] > 10
         assert result["statistics"]["gossip"] == "the gossip service is lost"
+        assert "MemoryError" in result["step"]
+
+
+def test_a_graph_that_lacks_a_link_is_refused_on_all_ranks(tmp_path: Path) -> None:
+    assert ["GLOO_SOCKET_IFNAME" in said for said in run(tmp_path, 3, gossiping.start_apart)] == [True] * 3
 
 
 def test_a_broken_connection_to_the_service_is_made_again(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ class Scene:
             self.heard[rank] = now
             shown = asdict(Shown(("host", rank), "layout", True, {}))
             self.mean.hear(rank, word, {"shown": shown, "done": 6.0, "broken": "cut"}[word])
-        self.mean.advance({0, 1, 2}, self.heard, now)
+        self.mean.advance({0, 1, 2}, self.heard, {}, now)
 
     def verdicts(self) -> dict[int, Verdict]:
         return {rank: rest[1] for rank, word, *rest in self.said if word == "mean"}
@@ -67,6 +67,38 @@ def test_the_others_start_again_without_a_lost_or_silent_worker(silent: bool) ->
     left_out, *others = scene.verdicts().values()
     assert left_out.failure == "it was left out of the mean: no answer within 20 s"
     assert [(one.attempt > first, one.ranks) for one in others] == [(True, [1, 2])] * 2
+
+
+@pytest.mark.parametrize(
+    ("steps_until", "answers_until", "end", "has_mean"),
+    [
+        (1000, 2000, 1100, False),
+        (-5, 2000, 100, False),
+        (500, 500, 510, True),
+        (-50, 60, 70, True),
+        (-50, -50, 10, True),
+    ],
+)
+def test_how_long_a_missing_worker_is_waited_for(
+    steps_until: int, answers_until: int, end: int, has_mean: bool
+) -> None:
+    """It may make no step for 100 s, then the mean fails; or not answer for 10 s, then the mean is without it."""
+    said: list[tuple] = []
+    mean = Mean(lambda *message: said.append(message), sharing=True)
+    mean.add(0, 7, 100.0, 10.0, 0.0)
+    for now in range(end + 2):
+        assert {message[:2] for message in said} <= {(1, "probe")}
+        mean.advance({0, 1}, {0: now, 1: min(now, answers_until)}, {1: min(now, steps_until)}, now)
+    assert said[-1][:2] == (0, "show" if has_mean else "mean")
+    assert (mean.finished, mean.missed) == ((False, {1}) if has_mean else (True, set()))
+    assert len(said) > end / 4
+
+
+def test_workers_with_different_parameters_have_no_mean() -> None:
+    scene = Scene()
+    scene.mean.hear(2, "shown", asdict(Shown(("host", 2), "another", True, {})))
+    scene.reply("shown", [0, 1])
+    assert [bool(scene.verdicts()[rank].failure) for rank in range(3)] == [True] * 3
 
 
 def test_a_loss_during_the_transfers_costs_one_more_attempt() -> None:
@@ -120,9 +152,9 @@ def test_a_mean_says_once_why_workers_are_missing(caplog: pytest.LogCaptureFixtu
     own = SimpleNamespace(rank=0)
     client = SimpleNamespace(lost={2: "lost its connection"}, _missing=set(), _apart=set(), _averaging=own)
     for missing in ({1, 2, 3}, {2}, {2}, set(), {2}):
-        Client.notice(client, Verdict(absent=[(3, "its weights are not finite")]), missing, 10.0)
+        Client.notice(client, Verdict(absent=[(3, "its weights are not finite")]), missing)
     first, second = (record.getMessage() for record in caplog.records)
-    assert first.endswith("1 (not there within 10 s), 2 (lost its connection), 3 (its weights are not finite)")
+    assert first.endswith("1 (out of reach), 2 (lost its connection), 3 (its weights are not finite)")
     assert second == "rank 0 has a mean without workers 2 (lost its connection)"
 
 

@@ -28,10 +28,10 @@ import torch.distributed.nn.functional
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from unlocked.errors import SettingError, choose
+from unlocked.errors import MachineError, SettingError, choose
 from unlocked.gossip.compression import bits_of
 from unlocked.gossip.distributed import buffers, start
-from unlocked.gossip.distributed.averaging import LOG, Averaging
+from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
 from unlocked.gossip.distributed.edits import total_norm
 from unlocked.gossip.distributed.parameters import ModelVectors, as_real, layout_of, list_trained
@@ -39,6 +39,7 @@ from unlocked.gossip.distributed.steps import Steps, unwrap_model
 from unlocked.gossip.distributed.wire import interface_address, join_threads
 
 VERSION = 2  # format of `state_dict`; states of version 1 have no version number
+IDLE_TIMEOUTS = 30  # for which `average_` waits for a worker that answers but makes no step, e.g. as it evaluates
 _EXIT_SECONDS = 6.0  # for which the end of the process waits for gossip's threads
 _UNCLOSED: set[AsyncGossip] = set()
 
@@ -76,7 +77,7 @@ class AsyncGossip:
         process_group: the ranks that gossip, one per worker; None means all ranks.
         within: the ranks that train this worker's model together, with DistributedDataParallel.
         seed: seed of the random times and partners of averagings.
-        timeout: seconds without progress until a link is given up, and until `average_` stops waiting for others.
+        timeout: seconds without progress until a link is given up, and without an answer until a worker is.
         workers: final number of workers if some `join` later; None means the size of the group.
         every: number of steps whose total change is added to x at once, and which count as one gradient.
         outer: function that creates an optimiser for x, which gets the model's change as a gradient.
@@ -184,7 +185,7 @@ class AsyncGossip:
                 self._service = Client(channel, self._averaging, here, self._sample)
                 self._service.workers = group.meet(self._averaging, here, self._service)
             except BaseException:
-                self._steps.close()
+                self.close()
                 raise
 
     @classmethod
@@ -199,10 +200,17 @@ class AsyncGossip:
             model: as for `AsyncGossip`.
             optimizer: likewise.
             options: `timeout`, `wait`, `outer`, `log` and `log_every`. Other settings are those of the training.
+
+        Raises:
+            MachineError: if the mean of the others cannot be formed.
         """
         guest = start.Guest(invitation, rank, start.seconds_of(options.get("timeout", 60.0)))
         gossip = cls(model, optimizer, **{**guest.settings, **options}, _guest=guest)
-        gossip._reset_to(gossip._request_mean("ask", None)[1])
+        try:
+            gossip._reset_to(gossip._request_mean("ask", gossip.timeout)[1])
+        except MachineError:
+            gossip.close()
+            raise
         gossip._joining = False
         return gossip
 
@@ -216,7 +224,7 @@ class AsyncGossip:
         `step_fn` makes the step if `optimizer.step` does not, e.g. `lambda: scaler.step(optimizer)`.
         Calling `optimizer.step()` directly has the same effect; after it, this method does nothing until there is a new
         gradient. It waits for averagings only with `wait`, after a load, and for at most 50 ms if steps outrun those on
-        their own host.
+        their own host. After the step, it raises `MachineError` if this worker's averagings have ended with an error.
         """
         return self._steps.make(step_fn)
 
@@ -253,12 +261,16 @@ class AsyncGossip:
     def _after_step(self) -> None:
         """Handle a step of the optimiser."""
         self._counts["steps"] += 1
+        if self._averaging.down and not self.is_closed:
+            raise MachineError(f"rank {self.rank} would train on without gossip: {self._averaging.down}")
         if self._counts["steps"] % self._every:
             self._vectors.defer_step()
             if self._averaging.frozen:
                 self._averaging.resume()
         else:
             self._publish_step()
+        if self._service is not None:
+            self._service.report(self._counts["timed"], self._counts["seconds"])
         log, every = self._log
         if log is not None and self._counts["steps"] % every == 0:
             log({name: value for name, value in self.statistics().items() if isinstance(value, (int, float))})
@@ -271,8 +283,6 @@ class AsyncGossip:
             self._counts["seconds"] += now - self._stepped
             if math.isinf(self._vectors.unit):  # until the service sends the mean over all workers
                 self._vectors.unit = self._counts["seconds"]
-            if self._service is not None:
-                self._service.report(self._counts["timed"], self._counts["seconds"])
         self._stepped = now
         if self._averaging.must_wait():
             self._wait(lambda: not self._averaging.must_wait())
@@ -298,12 +308,20 @@ class AsyncGossip:
             return bool(condition())
 
     def average_(self, timeout: float | timedelta | None = None) -> int:
-        """Replace parameters, x̃ and buffers by their means over all workers that call this method.
+        """Replace parameters, x̃ and buffers by their means over all workers. Return the number of workers in it.
 
-        Waits up to `timeout` seconds (by default the constructor's) for the other connected workers, then as long
-        as the transfers make progress. Returns the number of workers in the mean; a warning names those that are
-        missing. No worker averages with this one until its next `step`.
+        Waits until all have called this method, as long as they make steps. Workers that have ended, died or stopped
+        answering, and weights that are not finite, are left out with a warning. No worker averages with this one until
+        its next `step`.
+
+        Args:
+            timeout: seconds for which a worker that answers may make no step; by default 30 times the constructor's.
+
+        Raises:
+            MachineError: if the mean cannot be formed, or the others have formed it while this worker was out of
+                reach. The model is then unchanged, and can be saved or trained on.
         """
+        seconds = IDLE_TIMEOUTS * self.timeout if timeout is None else start.seconds_of(timeout)
         self._steps.check()
         self._stepped = None
         self._averaging.freeze()
@@ -313,18 +331,25 @@ class AsyncGossip:
             self._sharing = True
             if self._service is not None:
                 self._service.verdict = None  # discard the previous one
+        workers = 0  # if there is no mean
         try:
-            workers, mean = self._request_mean("share", timeout)
+            workers, mean = self._request_mean("share", seconds)
             self._reset_to(mean)
+        except MachineError:
+            if self._within is not None:
+                start.all_gather(workers, self._within)
+            raise
         finally:
             with self._changed:
                 self._sharing = False
                 self._changed.notify_all()
-        if self._within is None:
-            return workers
-        self._copy_to_model()
-        start.equalise(self._model, self._vectors.parameters, self._within)
-        return int(start.all_gather(workers, self._within)[0])
+        if self._within is not None and not (workers := start.all_gather(workers, self._within)[0]):
+            raise MachineError(f"rank {self._part} of a worker has no mean: its first rank says why")
+        self._vectors.refresh_model()  # without other workers, x may hold a step of `outer`
+        if self._within is not None:
+            self._copy_to_model()
+            start.equalise(self._model, self._vectors.parameters, self._within)
+        return workers
 
     def _reset_to(self, mean: Result | None) -> None:
         """Set the model, x, x̃ and the buffers to a mean, unless it is None."""
@@ -339,13 +364,16 @@ class AsyncGossip:
 
         One worker can call this alone, at any time, to evaluate or save the mean: the others continue to train, and no
         model changes. Workers that do not answer within `timeout` seconds are left out, with a warning.
+
+        Raises:
+            MachineError: if the mean cannot be formed.
         """
         if self._part:
             raise SettingError("mean", f"rank {self._part} of a worker", "must be asked for by the worker's first rank")
         self._steps.check()
         self._is_reading = True
         try:
-            _, mean = self._request_mean("ask", timeout)
+            _, mean = self._request_mean("ask", start.seconds_of(self.timeout if timeout is None else timeout))
             x = self._read_x() if mean is None else torch.from_numpy(mean.x)
         finally:
             with self._changed:
@@ -383,18 +411,16 @@ class AsyncGossip:
             tensors = buffers.list_untrained(self._model, self._steps.watch.frozen)
             return Sample(buffers.array_of(self._read_x()), vectors.layout, not self._joining, tensors)
 
-    def _request_mean(self, word: str, timeout: float | timedelta | None) -> tuple[int, Result | None]:
-        """Request a mean by the message `word`. Return its number of workers and values, or (1, None) on failure."""
+    def _request_mean(self, word: str, seconds: float) -> tuple[int, Result | None]:
+        """Request a mean by the message `word`. Return its number of workers and values, or (1, None) if alone."""
         if (service := self._service) is None:
             return 1, None
-        seconds = self.timeout if timeout is None else start.seconds_of(timeout)
         begun = time.perf_counter()
         verdict, mean = service.mean(word, seconds)
         self._waited += time.perf_counter() - begun
         if mean is None:
-            LOG.warning("rank %d keeps its own parameters: %s", self.rank, verdict.failure)
-            return 1, None
-        service.notice(verdict, service.workers - {*verdict.ranks} - ({self.rank} if self._joining else set()), seconds)
+            raise MachineError(f"rank {self.rank} has no mean, and keeps its own weights: {verdict.failure}")
+        service.notice(verdict, service.workers - {*verdict.ranks} - ({self.rank} if self._joining else set()))
         self._distance = verdict.distance
         return len(verdict.ranks), mean
 
@@ -410,7 +436,7 @@ class AsyncGossip:
           service has sent it, this worker's own. The first gradient, and the first after `average_`, do not count.
         - `consensus_distance`: mean squared distance of the workers from their mean, when this one last received it.
         - `peer_distance`: squared distance to the last neighbour, before the averaging.
-        - `gossip`: "runs", "alone" (one process), or the reason why it has stopped.
+        - `gossip`: "runs", "alone" (one process), or why it or the service has stopped.
         """
         with self._changed:
             peers = self._averaging.asked + self._averaging.answered
@@ -426,7 +452,7 @@ class AsyncGossip:
                 "gradient_seconds": self._vectors.unit,
                 "consensus_distance": self._distance,
                 "peer_distance": self._vectors.distance,
-                "gossip": self._averaging.down or ("runs" if self._service else "alone"),
+                "gossip": self._averaging.down or ((self._service.failure or "runs") if self._service else "alone"),
             }
 
     def state_dict(self) -> dict[str, Any]:

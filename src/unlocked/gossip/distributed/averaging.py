@@ -463,7 +463,7 @@ class Averaging:
     def fail(self, error: Exception) -> None:
         """End the gossip because of an unexpected error in one of its threads."""
         self.stop(named(error))
-        LOG.error("rank %d trains on without gossip", self.rank, exc_info=error)
+        LOG.error("the gossip of rank %d has failed", self.rank, exc_info=error)
 
     def completed(self, peer: int, distance: float, seconds: float | None) -> None:
         """Count an averaging of a stream. `seconds` since this worker asked for it, or None if the neighbour did."""

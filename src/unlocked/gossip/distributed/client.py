@@ -60,10 +60,10 @@ def warn_apart(rank: int, names: Collection[str]) -> None:
     LOG.warning("rank %d: the workers keep different values of %s: %s", rank, shown, why)
 
 
-def welcome_on(channel: Channel) -> tuple[dict[str, Any], list[Any]] | None:
+def welcome_on(channel: Channel, is_new: bool) -> tuple[dict[str, Any], list[Any]] | None:
     """Ask the service to join. Return its settings and the workers' addresses, or None if it refuses this rank."""
     with contextlib.suppress(*CONNECTION_ERRORS):
-        channel.send("join")
+        channel.send("join", is_new)
         while (message := channel.receive())[0] != "welcome":
             pass
         return message[1], message[2]
@@ -72,7 +72,7 @@ def welcome_on(channel: Channel) -> tuple[dict[str, Any], list[Any]] | None:
 
 
 class Client:
-    """A worker's connection to the service. It is made again if it breaks; if the service has ended, so does gossip.
+    """A worker's connection to the service. It is made again if it breaks. Averagings do not depend on it.
 
     The lock of `averaging` guards the attributes.
     """
@@ -81,6 +81,7 @@ class Client:
         """`host` is this worker's address. `sample` is called in other threads, and may wait for `changed`."""
         self.workers = set[int]()  # ranks that ever took part
         self.lost = dict[int, str]()  # reasons by lost rank
+        self.failure = ""  # why the service is gone for good, if so
         self.verdict: Verdict | None = None  # on the last request for a mean, once received
         self._channel = channel
         self._averaging = averaging
@@ -122,7 +123,7 @@ class Client:
         """Request a mean by `share` or `ask` (see `server`), and wait for it as long as the service answers."""
         averaging = self._averaging
         with averaging.changed:
-            if not averaging.changed.wait_for(lambda: self._connected or averaging.down, seconds):
+            if not averaging.changed.wait_for(lambda: self._connected or self.failure, averaging.timeout):
                 return Verdict("the gossip service is out of reach"), None
             self.verdict = None
             self._asked = self._asked + 1
@@ -131,7 +132,7 @@ class Client:
         try:
             while time.monotonic() < self._heard + 2 * averaging.timeout:
                 with averaging.changed:
-                    if averaging.changed.wait_for(lambda: self.verdict or averaging.down, averaging.timeout / 4):
+                    if averaging.changed.wait_for(lambda: self.verdict or self.failure, averaging.timeout / 4):
                         break
                 self.say("ping")
         finally:
@@ -142,15 +143,13 @@ class Client:
                 self._asked = self._asked + 1  # a later verdict is ignored
             if result is None:
                 self.say("withdraw")
-        return verdict or Verdict(averaging.down or "the gossip service does not answer"), result
+        return verdict or Verdict(self.failure or "the gossip service does not answer"), result
 
-    def notice(self, verdict: Verdict, missing: set[int], seconds: float) -> None:
+    def notice(self, verdict: Verdict, missing: set[int]) -> None:
         """Warn of workers that are newly `missing` from a mean, and once of each tensor that stays different."""
         if missing - self._missing:
             known = dict(verdict.absent) | self.lost
-            why = ", ".join(
-                f"{rank} ({known.get(rank, f'not there within {seconds:g} s')})" for rank in sorted(missing)
-            )
+            why = ", ".join(f"{rank} ({known.get(rank, 'out of reach')})" for rank in sorted(missing))
             LOG.warning("rank %d has a mean without workers %s", self._averaging.rank, why)
         if apart := {*verdict.apart} - self._apart:
             warn_apart(self._averaging.rank, apart)
@@ -158,7 +157,7 @@ class Client:
         self._apart = self._apart | apart
 
     def report(self, gradients: int, seconds: float) -> None:
-        """Report the number of gradients so far and the seconds that they took.
+        """Report a step, with the number of gradients so far and the seconds that they took.
 
         Does nothing if the last report is less than `SECONDS_BETWEEN_REPORTS` old or unanswered, so it never waits.
         The service replies with the mean duration of a gradient over all workers, and the achieved share of the rate.
@@ -197,11 +196,13 @@ class Client:
             self._channel.close()
             reason = reason or self._connect_again()
         if not self.closing.is_set():
-            self._averaging.stop(reason)
-            LOG.warning("rank %d trains on without gossip: %s", self._averaging.rank, self._averaging.down)
+            with self._averaging.changed:
+                self.failure = reason
+                self._averaging.changed.notify_all()
+            LOG.warning("rank %d gossips on, but average_ and mean will fail: %s", self._averaging.rank, reason)
 
     def _hear_all(self) -> str:
-        """Handle messages until the connection ends. Return why gossip cannot go on, or "" if it may."""
+        """Handle messages until the connection ends. Return why the service cannot be used again, or ""."""
         try:
             while (message := self._channel.receive())[0] != "failed":
                 with self._averaging.changed:
@@ -215,7 +216,7 @@ class Client:
         return f"the gossip service has failed: {message[1]}"
 
     def _connect_again(self) -> str:
-        """Try to reach the service until it answers. Return why gossip cannot go on, or "" on success."""
+        """Try to reach the service until it answers. Return why that is in vain, or "" on success."""
         averaging = self._averaging
         pause = 0.0
         refusals = 0
@@ -229,9 +230,11 @@ class Client:
             except CONNECTION_ERRORS:
                 continue
             limit_silence(sock)
-            if (welcome := welcome_on(channel)) is not None:
+            if (welcome := welcome_on(channel, is_new=False)) is not None:
                 return self._go_on(channel, welcome[1])
             refusals += 1
+        if refusals == REFUSALS:
+            averaging.stop("another process has joined with its rank")
         return "the gossip service is lost"
 
     def _go_on(self, channel: Channel, places: list[Any]) -> str:
@@ -259,8 +262,12 @@ class Client:
         elif word == "mean" and values[0] == self._asked:
             self.verdict = Verdict(**values[1])
             self._result = self._results.get(self.verdict.attempt)
+        elif word == "probe":
+            self.say("alive")
         elif word == "unit":
-            self._averaging.vectors.unit, self._averaging.vectors.share = values
+            vectors = self._averaging.vectors
+            vectors.unit = values[0] or vectors.unit
+            vectors.share = values[1]
             self._unanswered = False
 
     def _track(self, word: str, rank: int, *values: Any) -> None:

@@ -2,7 +2,8 @@
 
 The vectors themselves go from worker to worker (`reduction`). A mean has these stages:
 
-1. For `average_`, the service waits until all workers have asked, or the time is over.
+1. For `average_`, the service waits until all workers have asked, and sends `probe` to the others meanwhile. It goes on
+   without those that do not answer. It gives up if one answers, but makes no step for too long.
 2. It sends `show` (attempt). Each worker replies `shown` (attempt, `Shown`); those that do not in time are left out.
 3. It sends `plan` (attempt, `Plan`). Each worker replies `done` (attempt, spread) or `broken` (attempt, reason).
 4. When all that have asked hold the result, it sends them `mean` (request, `Verdict`). Only then do they use it.
@@ -82,6 +83,7 @@ class Mean:
         self.sharing = sharing
         self.finished = False
         self.attempt = -1  # until the workers are called
+        self.missed: set[int] = set()  # workers that had not asked when the others began `average_` without them
         self._say = say
         self._askers: dict[int, int] = {}  # number of the request, by rank
         self._members: set[int] = set()
@@ -92,17 +94,23 @@ class Mean:
         self._apart: list[str] = []
         self._broken = ""  # why the attempt has failed
         self._failures: list[set[int]] = []  # members of the failed attempts
-        self._deadline = math.inf
-        self._seconds = 0.0
+        self._begun = math.inf  # time of the first request
+        self._probed = -math.inf
+        self._patience = math.inf  # seconds for which a worker that has not asked may make no step
+        self._deadline = math.inf  # for `shown`
         self._timeout = 0.0
 
     def add(self, rank: int, request: int, seconds: float, timeout: float, now: float) -> None:
-        """Add a worker that wants the result. It waits `seconds` for the others, and `timeout` for any progress."""
+        """Add a worker that wants the result. It waits `seconds` for an idle one, and `timeout` for a silent one."""
         self._askers[rank] = request
-        self._deadline = min(self._deadline, now + seconds)
+        self._begun = min(self._begun, now)
+        self._patience = min(self._patience, seconds)
         self._timeout = max(self._timeout, timeout)
-        # before it can show its x for `average_`, a worker may have to wait until a silent link is given up
-        self._seconds = max(seconds, 2 * self._timeout) if self.sharing else seconds
+
+    @property
+    def _seconds(self) -> float:
+        """The time for `shown`. For `average_`, a worker may first have to wait until a silent link is given up."""
+        return 2 * self._timeout if self.sharing else self._patience
 
     def hear(self, rank: int, word: str, value: Any) -> None:
         """Handle `shown`, `done` or `broken` of the current attempt."""
@@ -130,18 +138,39 @@ class Mean:
         if rank in self._chain and rank not in self._done:
             self._broken = self._broken or f"worker {rank} is lost"
 
-    def advance(self, here: Collection[int], heard: Mapping[int, float], now: float) -> None:
-        """Go to the next stage if it is time. `here`: the connected workers; `heard`: when each last sent anything."""
+    def advance(
+        self, here: Collection[int], heard: Mapping[int, float], stepped: Mapping[int, float], now: float
+    ) -> None:
+        """Go to the next stage if it is time.
+
+        `here`: the connected workers; `heard`: when each last sent anything; `stepped`: when it last reported a step.
+        """
         if not self._askers:
             self._finish(Verdict("nobody waits for it"))
+        elif self.attempt < 0 and self.sharing:
+            self._gather({*here} - self._askers.keys(), heard, stepped, now)
         elif self.attempt < 0:
-            if not self.sharing or self._askers.keys() >= {*here} or now > self._deadline:
-                self._call({*(self._askers if self.sharing else here)}, now)
+            self._call({*here}, now)
         elif not self._chain:
             if self._shown.keys() >= self._members or now > self._deadline:
                 self._plan()
         else:
             self._watch(heard, now)
+
+    def _gather(self, missing: set[int], heard: Mapping[int, float], stepped: Mapping[int, float], now: float) -> None:
+        alive = {rank for rank in missing if now - max(heard[rank], self._begun) <= self._timeout}
+        idle = [rank for rank in alive if now - max(stepped.get(rank, -math.inf), self._begun) > self._patience]
+        if idle:
+            why = f"worker {min(idle)} has neither made a step nor called average_ for {self._patience:g} s"
+            self._finish(Verdict(f"{why}; all must call it or close(), and average_(timeout) allows more time"))
+        elif not alive:
+            self._absent = dict.fromkeys(missing, f"no answer within {self._timeout:g} s")
+            self.missed = heard.keys() - self._askers.keys()
+            self._call({*self._askers}, now)
+        elif now - self._probed > self._timeout / 4:
+            self._probed = now
+            for rank in missing:
+                self._say(rank, "probe")
 
     def _call(self, members: set[int], now: float) -> None:
         self._end_attempt()
@@ -161,12 +190,16 @@ class Mean:
         if not self._askers:
             return
         layout = self._shown[min(self._askers)].layout
-        for rank in [rank for rank in self._members if self._shown[rank].layout != layout]:
+        unlike = [rank for rank in self._members if self._shown[rank].layout != layout]
+        if unlike and self.sharing:
+            self._finish(Verdict(f"workers {min(self._askers)} and {min(unlike)} train different parameters"))
+            return
+        for rank in unlike:
             self._leave_out(rank, "it trains other parameters")
         for rank in [rank for rank in self._members if not self._shown[rank].counts]:
             self._absent[rank] = "its weights are not finite"
         if not any(self._shown[rank].counts for rank in self._members):
-            self._finish(Verdict("nobody's are finite"))
+            self._finish(Verdict("no worker's weights are finite"))
             return
         wanted = [rank for rank in self._members if self._shown[rank].counts or rank in self._askers]
         self._chain = sorted(wanted, key=lambda rank: (rank in self._askers, not self._shown[rank].counts, rank))

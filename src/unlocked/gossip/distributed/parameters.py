@@ -283,13 +283,11 @@ class ModelVectors(Vectors):
             self._shown = self.moves
 
     def flush(self) -> None:
-        """Add deferred steps to x, and copy x to the model. Without any, the outer optimiser makes no step either."""
+        """Add deferred steps to x, without changing the model. Without any, the outer optimiser makes no step."""
         with self.locked():
+            self.mix()
             if self.outer is None or self.is_stepping or self._stepped is not self._given:
-                self.step()
-            else:
-                self.mix(copy, self.read)
-            self.copy_to_model()
+                self.apply_model_delta()
 
     def apply_model_delta(self) -> None:
         """Add the model's change to x and x_tilde between two steps, without changing the model."""

@@ -3,18 +3,20 @@
 Rank 0 starts it as a separate process, so that it does not compete for rank 0's interpreter lock and continues if rank
 0 is lost. It does not import torch, and no vector passes through it. It ends when no worker is left. Workers send:
 
-- `timed` (number of gradients so far, their seconds, share of its rate that the worker's slowest link delivers): the
-  service replies `unit` (mean seconds of a gradient over all workers, lowest share).
-- `share` (number of the request, seconds, timeout): requests the mean over all workers that send `share`, too. The
-  service waits for the others for at most `seconds`.
+- `timed` (number of gradients so far, their seconds, share of its rate that the worker's slowest link delivers), after
+  a step: the service replies `unit` (mean seconds of a gradient over all workers, or 0 if none is timed; lowest share).
+- `share` (number of the request, seconds, timeout): requests the mean over all workers, which must send `share`, too.
+  It is refused once for a worker that the others have left behind.
 - `ask` (the same values): requests the mean over all connected workers, which continue to train.
 - `shown`, `done`, `broken`: the stages of a mean, which `means` describes.
 - `ping`: the worker still waits for a mean; the service replies `pong`. `withdraw`: it waits no longer.
+- `alive`: the reply to `probe`.
 - `leave`: the worker has ended.
 - `place` (host, port): the address at which neighbours can connect to the worker. The service sends `place` (rank,
   host, port) to the others.
 - `about` (settings): for workers that join later.
-- `join`: sent by a worker that joins later or connects again. The service replies `welcome` (settings, all addresses).
+- `join` (whether it is new): sent by a worker that joins later or connects again. The service replies `welcome`
+  (settings, all addresses).
 
 When a worker is lost or joins, the service sends `lost` (rank, reason) or `joined` (rank) to the others. After an error
 of its own it sends `failed` (reason) to all, and ends.
@@ -66,6 +68,7 @@ class Service:
             "share": self._on_share,
             "ask": self._on_ask,
             "ping": self._on_ping,
+            "alive": lambda _rank: None,
             "withdraw": self._on_withdraw,
             "leave": self._on_leave,
             "place": self._on_place,
@@ -77,6 +80,8 @@ class Service:
         self._key = key
         self._times = dict[int, tuple[int, float]]()
         self._shares: dict[int, float] = {}
+        self._stepped: dict[int, float] = {}  # time of each worker's last report of a step
+        self._late: set[int] = set()  # workers without which the others have averaged, and which do not know it yet
         self._means: list[means.Mean] = []  # unfinished ones
         self._posts: dict[int, SimpleQueue[tuple[Any, ...]]] = {}
         self._places: dict[int, tuple[str, int]] = {}
@@ -88,7 +93,9 @@ class Service:
             self.changed.wait_for(lambda: len(self.heard) >= workers or self.failure, START_SECONDS)
             while self.here and not self.failure:
                 for mean in self._means:
-                    mean.advance(self.here, self.heard, time.monotonic())
+                    mean.advance(self.here, self.heard, self._stepped, time.monotonic())
+                    self._late |= mean.missed
+                    mean.missed.clear()
                 self._means = [mean for mean in self._means if not mean.finished]
                 self.changed.wait(TICK if self._means else None)
 
@@ -134,8 +141,9 @@ class Service:
     def _on_step_time(self, rank: int, gradients: int, seconds: float, share: float) -> None:
         self._times[rank] = (gradients, seconds)
         self._shares[rank] = share
+        self._stepped[rank] = time.monotonic()
         gradients, seconds = map(sum, zip(*self._times.values(), strict=True))
-        self.say(rank, "unit", seconds / gradients, min(self._shares.values()))
+        self.say(rank, "unit", seconds / max(1, gradients), min(self._shares.values()))
 
     def _on_leave(self, rank: int) -> None:
         self._lose(rank, "ended")
@@ -161,7 +169,9 @@ class Service:
     def _on_about(self, _rank: int, said: Any) -> None:
         self._said |= said
 
-    def _on_join(self, rank: int) -> None:
+    def _on_join(self, rank: int, is_new: bool) -> None:
+        if is_new:
+            self._late.discard(rank)
         for other in self.here - {rank}:
             self.say(other, "joined", rank)
         places = [(other, *self._places[other]) for other in self.here & self._places.keys()]
@@ -170,8 +180,12 @@ class Service:
     # Means
 
     def _on_share(self, rank: int, request: int, seconds: float, timeout: float) -> None:
+        if rank in self._late:
+            self._late.remove(rank)
+            self.say(rank, "mean", request, means.Verdict("the others have averaged while it was out of reach"))
+            return
         gathering = [mean for mean in self._means if mean.sharing and mean.attempt < 0]
-        if not gathering:  # the last one has begun: late workers form a mean of their own
+        if not gathering:
             self._means.append(means.Mean(self.say, sharing=True))
         (gathering or self._means)[-1].add(rank, request, seconds, timeout, time.monotonic())
         self.changed.notify_all()

@@ -22,11 +22,19 @@ from torch import Tensor, nn
 from unlocked.errors import SettingError, choose
 from unlocked.gossip import topology
 from unlocked.gossip.distributed import buffers, server
-from unlocked.gossip.distributed.averaging import LOG, Averaging
+from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.client import Client, warn_apart, welcome_on
 from unlocked.gossip.distributed.means import compare
 from unlocked.gossip.distributed.parameters import as_real, layout_of, list_frozen, local_shard
-from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, Channel, Stranger, connect, shared_key
+from unlocked.gossip.distributed.wire import (
+    CONNECTION_ERRORS,
+    KEY,
+    PROOF_SECONDS,
+    Channel,
+    Stranger,
+    connect,
+    shared_key,
+)
 from unlocked.gossip.momentum import Constants
 
 INTERFACE = "GLOO_SOCKET_IFNAME"  # environment variable of torch.distributed
@@ -208,7 +216,7 @@ class Group:
         return channel_to(first, port, key, self.rank), key
 
     def meet(self, averaging: Averaging, here: str, service: Client) -> set[int]:
-        """Connect to the neighbours. Return all ranks of the group."""
+        """Connect to the neighbours and return all ranks. Raise `SettingError` on all if the graph lacks a link."""
         port = averaging.connect(here)
         service.announce(port)
         if self.rank == 0:
@@ -216,9 +224,11 @@ class Group:
         places = dict(enumerate(all_gather((here, port), self._group)))
         for peer, place in places.items():
             averaging.locate(peer, place)
-        if missing := averaging.missing({*places}, averaging.timeout):
-            LOG.warning("rank %d starts without its neighbours %s: they did not come in time", self.rank, missing)
-        dist.barrier(self._group)
+        own = averaging.missing({*places}, max(averaging.timeout, PROOF_SECONDS))
+        for rank, missing in enumerate(all_gather(own, self._group)):
+            if missing:
+                right = f"must name a network interface that connects all ranks: {rank} and {missing[0]} have no link"
+                raise SettingError(INTERFACE, os.environ.get(INTERFACE), right)
         return {*places}
 
 
@@ -253,7 +263,7 @@ class Guest:
     def _come(self, host: str, port: int) -> tuple[dict[str, Any], list[Any]] | None:
         """Ask the service to join. Return its settings and the workers' addresses, or None if it refuses this rank."""
         self._channel = channel_to(host, port, self._key, self.rank, invited=True)
-        return welcome_on(self._channel)
+        return welcome_on(self._channel, is_new=True)
 
     def agree(self, model: nn.Module, parameters: list[Tensor], _settings: Any) -> None:
         """Check that the model has as many trained parameters as the others'. It gets their values later."""

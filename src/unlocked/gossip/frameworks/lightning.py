@@ -26,7 +26,7 @@ class GossipCallback(Callback, lightning.Callback):
     for training are shared out as under DDP, unless the trainer has `use_distributed_sampler=False`.
 
     Args:
-        final_timeout (float): seconds for which a worker that has ended waits for the others.
+        final_timeout (float): seconds for which a worker that has ended waits for another that makes no step.
         **options (Any): the keyword arguments of `AsyncGossip`.
 
     Attributes:

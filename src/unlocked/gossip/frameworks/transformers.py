@@ -58,7 +58,7 @@ class GossipCallback(Callback, TrainerCallback):
     made ends when the training begins, because transformers would wait for it and save only on rank 0.
 
     Args:
-        final_timeout (float): seconds for which a worker that has ended waits for the others.
+        final_timeout (float): seconds for which a worker that has ended waits for another that makes no step.
         shard (bool): whether batches are shared out as under DDP; False if each worker has data of its own.
         **options (Any): the keyword arguments of `AsyncGossip`.
 
@@ -87,7 +87,8 @@ class GossipCallback(Callback, TrainerCallback):
             right = 'must be 1: begin the script with os.environ["CUDA_VISIBLE_DEVICES"] = os.environ["LOCAL_RANK"]'
             raise SettingError("GPUs that a worker sees", args.n_gpu, right)
         if self._shards and (trainer := _read_caller("self")) and "get_train_dataloader" not in vars(trainer):
-            LOG.warning("every worker trains on all batches: pass Trainer(callbacks=[callback]), or set shard=False")
+            right = "needs Trainer(callbacks=[callback]), or every worker trains on all batches; else set shard=False"
+            raise SettingError("shard", True, right)
 
     def on_train_begin(self, args: TrainingArguments, state: TrainerState, control: object, **parts: Any) -> None:
         self._check_trainer(args)
