@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import errno
 import io
 import json
 import os
@@ -279,7 +280,7 @@ def test_damaged_images_are_named(tmp_path: Path, refused, content: bytes, reaso
 def test_tables_that_lack_something(tmp_path: Path, refused) -> None:
     for part in ("train", "test"):
         write_parquet(tmp_path / "cifar10" / f"{part}.parquet", pictures(2), [3, 10])
-    refused(data.load, "cifar10", tmp_path, parts=("train.parquet", "labels must be 0 to 9"))
+    refused(data.load, "cifar10", tmp_path, parts=(tmp_path / "cifar10", "has 11 classes"))
     pq.write_table(pa.table({"img": [b""]}), tmp_path / "cifar10" / "train.parquet")
     refused(data.load, "cifar10", tmp_path, parts=("train.parquet", "one of labels, and has img"))
     (tmp_path / "cifar10" / "train.parquet").write_bytes(b"PAR1")
@@ -329,6 +330,20 @@ def test_images_are_decoded_once_and_anew_after_a_change(small: Path, monkeypatc
     assert before.checksum != after.checksum
     assert np.array_equal(served(before.train), pictures(4))
     assert np.array_equal(served(after.train), pictures(4, seed=1))
+    assert len([*(small / kept.FOLDER).glob("*.npy")]) == 2
+
+
+@pytest.mark.parametrize("number", [errno.ENOSYS, errno.ENOLCK, errno.EOPNOTSUPP])
+def test_drives_without_locks(small: Path, monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    """A lock file that a vanished machine has left holds up nobody."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr("fcntl.flock", refuse)
+    (small / kept.FOLDER).mkdir()
+    (small / kept.FOLDER / "lock").write_text("1\nanother machine\n")
+    assert np.array_equal(served(data.load("cifar10", small.parent).train), pictures(4))
     assert len([*(small / kept.FOLDER).glob("*.npy")]) == 2
 
 

@@ -340,7 +340,6 @@ def test_malicious_pickle_is_refused_by_name(tmp_path: Path, refused, protocol: 
 def test_missing_files_say_where_how_and_why(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, refused, name: str, parts: tuple[str, ...]
 ) -> None:
-    from torchvision import datasets
     from torchvision.datasets import utils
 
     def unplugged(*_: object, **__: object) -> None:
@@ -350,6 +349,5 @@ def test_missing_files_say_where_how_and_why(
     refused(data.load, name, tmp_path, download=False, parts=(tmp_path, *parts))
     if name not in ("imagenet", "imagenet32"):
         monkeypatch.setattr(utils, "download_url", unplugged)
-        monkeypatch.setattr(utils, "download_and_extract_archive", unplugged)
-        monkeypatch.setattr(datasets, "FashionMNIST", unplugged)
+        monkeypatch.setattr("huggingface_hub.hf_hub_download", unplugged)
         refused(data.load, name, tmp_path, parts=(tmp_path, *parts, "Name or service not known"))

@@ -82,8 +82,7 @@ def build(
         init: How weights are initialised, see `models.draw_`.
         sides: Height and width of the block's output; only `predsim` uses them.
     """
-    choose("auxiliary", name, _BUILDERS)
-    function = _BUILDERS[name]  # not as one entry in fingerprints: runs also build kinds that no setting names
+    function = _BUILDERS[choose("auxiliary", name, _BUILDERS)]
     offered = {"hidden": hidden, "norm": norm, "remaining": remaining, "released": released, "sides": sides}
     net = function(channels, classes, **{key: offered[key] for key in offered if key in signature(function).parameters})
     check_logits("auxiliary net", name, net, (channels, *sides), classes)

@@ -65,10 +65,7 @@ NETWORKS = {
     "resnet18_16": Network("ResNet-18 without skips, 16 blocks", 64, RESNET18_PLAIN, 16, 0.21, "ResNet-18"),
     "resnet18_2": Network("ResNet-18, 2 blocks", 64, RESNET18, 2, 0.94, "ResNet-18"),
 }
-# Networks trained block by block, built by `blocks`. The names are not derived from NETWORKS, so that adding another
-# model does not change code that runs of these networks depend on; otherwise they would be trained again.
-IN_BLOCKS = ("resnet18_8", "resnet18_16", "resnet18_2")
-WHOLE = tuple(name for name in NETWORKS if name not in IN_BLOCKS)  # trained end to end, built by `models`
+IN_BLOCKS = tuple(name for name, network in NETWORKS.items() if network.blocks > 1)  # built by `blocks`
 
 # Costs by kind of auxiliary net and by network: the sum over all auxiliary nets, without the classifier.
 HEADS = {

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from unlocked.errors import DataError
-from unlocked.vision.data import images
+from unlocked.vision.data import hub, images
 from unlocked.vision.data.files import fetch, unpickled
 from unlocked.vision.data.registry import Read, data_set
 
@@ -21,22 +21,24 @@ def find_batches(classes: int, root: Path) -> Path | None:
     return next((place for place in places if all((place / name).is_file() for name in FILES[classes])), None)
 
 
-def fetch_batches(classes: int, root: Path, download: bool, verify: bool) -> list[Path]:
-    """Return the batch files, the test batch last. If they are missing, they are downloaded into `root`."""
+def read_cifar(classes: int, key: str, root: Path, download: bool, verify: bool) -> Read:
+    """Read the batch files, which have their labels under `key`. Without them or their archive, download a copy."""
     from torchvision import datasets
-    from torchvision.datasets.utils import check_integrity, download_and_extract_archive
+    from torchvision.datasets.utils import check_integrity, extract_archive
 
     cifar = getattr(datasets, f"CIFAR{classes}")  # has the URL, file names and MD5 sums
+    if download and not find_batches(classes, root) and check_integrity(root / cifar.filename, cifar.tgz_md5):
+        extract_archive(root / cifar.filename)
     if (folder := find_batches(classes, root)) is None:
-        folder = root / cifar.base_folder
-        missing = f"{cifar.__name__} is not (or not whole) in {folder}"
-        unpack = partial(download_and_extract_archive, cifar.url, str(root), filename=cifar.filename, md5=cifar.tgz_md5)
-        fetch(download, missing, f"unpack {cifar.url} into {root}", unpack)
+        missing = f"{cifar.__name__} is not (or not whole) in {root / cifar.base_folder}"
+        from_hub = partial(hub.download_copy, f"cifar{classes}", root, verify)
+        return fetch(download, missing, f"unpack {cifar.url} into {root}", from_hub)
     md5s = {folder / name: md5 for name, md5 in (*cifar.train_list, *cifar.test_list)}
     for path, md5 in md5s.items():
-        if verify and not check_integrity(str(path), md5):
+        if verify and not check_integrity(path, md5):
             raise DataError(f"{path} is missing or damaged: its MD5 must be {md5}; delete {folder} to fetch it anew")
-    return list(md5s)
+    *train, test = md5s
+    return unpickled(train, classes, first=0, key=key), unpickled([test], classes, first=0, key=key), str(folder)
 
 
 @data_set(
@@ -51,8 +53,7 @@ def fetch_batches(classes: int, root: Path, download: bool, verify: bool) -> lis
 )
 def cifar10(root: Path, download: bool, verify: bool) -> Read:
     """Read CIFAR-10."""
-    *train, test = fetch_batches(10, root, download, verify)
-    return unpickled(train, 10, first=0), unpickled([test], 10, first=0), str(test.parent)
+    return read_cifar(10, "labels", root, download, verify)
 
 
 @data_set(
@@ -66,6 +67,4 @@ def cifar10(root: Path, download: bool, verify: bool) -> Read:
 )
 def cifar100(root: Path, download: bool, verify: bool) -> Read:
     """Read CIFAR-100 with its 100 fine labels, which number the classes alphabetically."""
-    files = fetch_batches(100, root, download, verify)
-    train, test = (unpickled([path], 100, first=0, key="fine_labels") for path in files)
-    return train, test, str(files[0].parent)
+    return read_cifar(100, "fine_labels", root, download, verify)

@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from unlocked.errors import DataError
-from unlocked.vision.data import images
+from unlocked.vision.data import hub, images
 from unlocked.vision.data.files import fetch, reading
 from unlocked.vision.data.registry import Read, data_set
 
@@ -62,15 +62,12 @@ def find_files(root: Path) -> list[Path]:
     benchmark=True,
 )
 def fashion_mnist(root: Path, download: bool, verify: bool) -> Read:
-    """Read Fashion-MNIST (Xiao et al. 2017) from its four published files, downloading them if they are missing."""
-    if not find_files(root):
-        from torchvision.datasets import FashionMNIST
-
+    """Read Fashion-MNIST (Xiao et al. 2017) from its four published files. Without them, download a copy."""
+    if not (files := find_files(root)):
         place = root / "FashionMNIST" / "raw"
         missing = f"Fashion-MNIST is not in {place} and {DEBIAN}"
         advice = f"apt-get install dataset-fashion-mnist, or put its four .gz files into {place}"
-        fetch(download, missing, advice, lambda: FashionMNIST(str(root), download=True))
-    files = find_files(root)
+        return fetch(download, missing, advice, lambda: hub.download_copy("fashion_mnist", root, verify))
     place = files[0].parent
     arrays = [idx(path, sha256 if verify else None) for path, sha256 in zip(files, FILES.values(), strict=True)]
     for part, pixels, labels in (("train", arrays[0], arrays[1]), ("t10k", arrays[2], arrays[3])):

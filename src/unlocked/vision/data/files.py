@@ -8,11 +8,13 @@ import pickletools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 
 from unlocked.errors import DataError, one_line
+
+T = TypeVar("T")
 
 
 @contextmanager
@@ -50,7 +52,7 @@ def in_colours(image: Any, mode: str) -> Any:
     return image.convert(mode)
 
 
-def fetch(may: bool, missing: str, advice: str, download: Callable[[], object]) -> None:
+def fetch(may: bool, missing: str, advice: str, download: Callable[[], T]) -> T:
     """Download a data set if `may` is true.
 
     If it is false or the download fails, a `DataError` says what is missing and how to get it.
@@ -58,7 +60,7 @@ def fetch(may: bool, missing: str, advice: str, download: Callable[[], object]) 
     if not may:
         raise DataError(f"{missing}: {advice}")
     try:
-        download()
+        return download()
     except Exception as error:  # the advice is the same for errors of the network, server and archive
         raise DataError(f"{missing} and could not be downloaded ({one_line(error)}): {advice}") from error
 

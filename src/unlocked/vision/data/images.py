@@ -6,11 +6,12 @@ images are decoded once and cached (see `kept`); large ones are decoded batch by
 
 from __future__ import annotations
 
+import hashlib
 import io
 import itertools
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -20,7 +21,7 @@ from typing import Any
 import numpy as np
 
 from unlocked.errors import DataError
-from unlocked.vision.data import kept, layouts
+from unlocked.vision.data import kept, layouts, viewer
 from unlocked.vision.data.files import in_colours, reading
 from unlocked.vision.data.layouts import Encoded, by_class, folders_in
 from unlocked.vision.data.registry import DATASETS, Description, Part, Read
@@ -30,24 +31,87 @@ _SAMPLED = 8  # images of each part that show whether photographs were scaled
 
 
 @dataclass(frozen=True)
-class Found:
-    """A copy of a data set, with its training and test images."""
+class EncodedImages:
+    """The training and test images in a folder. Their classes are those of the training set."""
 
     about: Description
     folder: Path
     train: Encoded
-    test: Encoded
+    test: Encoded | None
 
     @property
-    def classes(self) -> int:
-        """Number of classes in this copy, which may be incomplete."""
-        there = np.concatenate([self.train.classes, self.test.classes])
-        return int(there.max()) + 1 if self.train.is_numbered else len(np.unique(there))
+    def parts(self) -> dict[str, Encoded]:
+        return {"train": self.train} | ({"test": self.test} if self.test else {})
 
     @cached_property
     def names(self) -> list[str]:
-        """Names of the classes in the order of their labels; empty for tables that have only numbers."""
-        return order_classes(self.about, self.train)
+        """Names of the classes in the original's order, or sorted if any is unknown; empty for numbered ones."""
+        names = [] if self.train.is_numbered else [*map(str, np.unique(self.train.classes))]
+        patterns = [*enumerate(self.about.names)]
+        labels = {name: label for name in names for label, pattern in patterns if re.fullmatch(pattern, plain(name))}
+        return sorted(names, key=labels.__getitem__) if len({*labels.values()}) == len(names) else names
+
+    @cached_property
+    def labels(self) -> dict[str, np.ndarray]:
+        return {name: self._number(part) for name, part in self.parts.items()}
+
+    @property
+    def classes(self) -> int:
+        return 1 + max(int(labels.max()) for labels in self.labels.values())
+
+    def check_files(self, verify: bool) -> None:
+        """Refuse more classes than the data set has and, if `verify` is true, missing table files."""
+        if not self.about.is_folder and self.classes > self.about.classes:
+            raise DataError(f"{self.folder}: has {self.classes} classes, and {self.about.title} {self.about.classes}")
+        for part in self.parts.values() if verify else ():
+            part.refuse_lost_files()
+
+    def describe_share(self, images: int) -> str:
+        """Say how many of the data set's classes or training images are there; empty if all are."""
+        if self.classes < self.about.classes:
+            return f"{self.classes} of {self.about.classes} classes"
+        return f"{images} of {self.about.train} images" if images != self.about.train else ""
+
+    def list_files(self, name: str) -> Part:
+        """Return the files of a part's large images, which are read one by one, and their labels. Unpacks tables."""
+        part = self.parts[name]
+        labels = self.labels[name]
+        if part.column is None:
+            return np.array(part.files, object), labels
+
+        def write(new: Path) -> None:
+            for label in np.unique(labels):
+                (new / f"{label:04d}").mkdir(parents=True)
+            for row, (content, label) in enumerate(zip(part.contents(), labels, strict=True)):
+                (new / f"{label:04d}" / f"{row:07d}.JPEG").write_bytes(content)
+
+        unpacked = kept.kept(part.files, self.folder, (f"unpacked-{name}", ""), write, by_class)
+        if unpacked is None:
+            size = sum(map(os.path.getsize, part.files))
+            raise DataError(f"{self.folder}: needs {size / 1e9:.0f} GB free beside it, to unpack its images")
+        return np.array(unpacked.files, object), unpacked.classes.astype(np.int64)
+
+    def _number(self, part: Encoded) -> np.ndarray:
+        """Return labels from 0. Names are compared without regard to case, unless only that tells classes apart."""
+        if part.is_numbered:
+            if part.classes.min() < 0:
+                raise DataError(f"{part.files[0]}: its labels must be 0 or more")
+            return part.classes.astype(np.int64)
+        by_name = {name.casefold(): label for label, name in enumerate(self.names)}
+        by_name |= {name: label for label, name in enumerate(self.names)}
+        present, of_each = np.unique(part.classes, return_inverse=True)
+        labels = [by_name.get(name, by_name.get(name.casefold())) for name in map(str, present)]
+        if None in labels:
+            odd = present[labels.index(None)]
+            raise DataError(f"{self.folder}: the class {odd} has test images but none to train: add some, or rename it")
+        return np.array(labels, np.int64)[of_each]
+
+
+@dataclass(frozen=True)
+class Found(EncodedImages):
+    """A copy of a benchmark, which may be incomplete."""
+
+    test: Encoded
 
     @property
     def counts(self) -> tuple[int, int]:
@@ -58,7 +122,6 @@ class Found:
     def copies(self) -> str:
         """How this copy differs from the original, e.g. `JPEG copies at 16 pixels, 3 of 10 classes`; may be empty."""
         about = self.about
-        images = len(self.train.classes)
         text = ""
         if about.in_memory:
             (where, content) = next(iter(self.train))
@@ -78,7 +141,7 @@ class Found:
                 text = f"copies at {side} pixels"
             elif side < about.size:
                 text = f"copies of up to {side} pixels"
-        return ", ".join(filter(None, (text, describe_part(about, self.classes, images))))
+        return ", ".join(filter(None, (text, self.describe_share(self.counts[0]))))
 
     @property
     def source(self) -> str:
@@ -86,68 +149,18 @@ class Found:
         return f"{self.about.title}, {self.copies}, in {self.folder}" if self.copies else str(self.folder)
 
     def read(self, verify: bool) -> Read:
-        """Return images and labels like any reader of a data set (`registry.Read`).
+        """Return images and labels like any reader of a data set (`registry.Read`)."""
+        self.check_files(verify)
+        if untested := sorted({*range(len(self.names))}.difference(self.labels["test"].tolist())):
+            odd = self.names[untested[0]]
+            raise DataError(f"{self.folder}: train and val must hold the same classes; {odd} is in one only")
+        return self._read_part("train"), self._read_part("test"), self.source, self.copies
 
-        If `verify` is true, a copy with missing table files is refused.
-        """
-        for part in (self.train, self.test) if verify else ():
-            part.refuse_lost_files()
-        train = self._part("train", self.train)
-        test = self._part("test", self.test)
-        return train, test, self.source, self.copies
-
-    def _part(self, name: str, part: Encoded) -> Part:
-        labels = self._numbered(part)
-        if self.about.in_memory:
-            return kept.array(part.files, self.folder, name, partial(_decode, part, self.about.channels)), labels
-        return list_files(self.folder, name, part, labels)
-
-    def _numbered(self, part: Encoded) -> np.ndarray:
-        """Return integer labels from 0: the numbers in a table, or the positions of class names in `names`."""
-        if part.is_numbered:
-            if part.classes.min() < 0 or part.classes.max() >= self.about.classes:
-                raise DataError(f"{part.files[0]}: its labels must be 0 to {self.about.classes - 1}")
-            return part.classes.astype(np.int64)
-        names = self.names
-        if len(names) > self.about.classes:
-            raise DataError(f"{self.folder}: has {len(names)} classes, and {self.about.title} {self.about.classes}")
-        if odd := sorted({*part.classes} ^ {*names}):
-            raise DataError(f"{self.folder}: train and val must hold the same classes; {odd[0]} is in one only")
-        present, of_each = np.unique(part.classes, return_inverse=True)
-        return np.array([names.index(name) for name in present], np.int64)[of_each]
-
-
-def describe_part(about: Description, classes: int, images: int) -> str:
-    """Say how many of a data set's classes or training images are there; empty if all are."""
-    if classes < about.classes:
-        return f"{classes} of {about.classes} classes"
-    return f"{images} of {about.train} images" if images != about.train else ""
-
-
-def order_classes(about: Description, train: Encoded) -> list[str]:
-    """Return the class names in the order of the original data set's labels, or alphabetically if any is unknown."""
-    names = [] if train.is_numbered else [*map(str, np.unique(train.classes))]
-    patterns = [*enumerate(about.names)]
-    labels = {name: label for name in names for label, pattern in patterns if re.fullmatch(pattern, plain(name))}
-    return sorted(names, key=labels.__getitem__) if len({*labels.values()}) == len(names) else names
-
-
-def list_files(folder: Path, name: str, part: Encoded, labels: np.ndarray) -> Part:
-    """Return the files of large images, which are read one by one, and their labels. Tables are unpacked for this."""
-    if part.column is None:
-        return np.array(part.files, object), labels
-
-    def write(new: Path) -> None:
-        for label in np.unique(labels):
-            (new / f"{label:04d}").mkdir(parents=True)
-        for row, ((_, content), label) in enumerate(zip(part, labels, strict=True)):
-            (new / f"{label:04d}" / f"{row:07d}.JPEG").write_bytes(content)
-
-    found = kept.kept(part.files, folder, (f"unpacked-{name}", ""), write, by_class)
-    if found is None:
-        size = sum(os.path.getsize(path) for path in part.files)
-        raise DataError(f"{folder}: needs {size / 1e9:.0f} GB free beside it, to unpack its images")
-    return np.array(found.files, object), found.classes.astype(np.int64)
+    def _read_part(self, name: str) -> Part:
+        if not self.about.in_memory:
+            return self.list_files(name)
+        part = self.parts[name]
+        return kept.array(part.files, self.folder, name, partial(decode, part, self.about.channels)), self.labels[name]
 
 
 def find(about: Description, root: Path) -> Found | None:
@@ -159,8 +172,9 @@ def find(about: Description, root: Path) -> Found | None:
         return None
     for folder in called(root, about.folders):
         for place in layouts.search(folder, lambda below: not _is_of_another(about, below)):
-            if parts := layouts.parts(place, about.tested):
-                return Found(about, place, *parts)
+            for find_parts in (layouts.find_tables, layouts.find_pictures):
+                if (parts := find_parts(place, about.tested)) and parts[1]:
+                    return Found(about, place, parts[0], parts[1])
     return None
 
 
@@ -209,12 +223,12 @@ def _decoded(where: str, content: bytes, use: Any) -> Any:
             raise ValueError(f"its {len(content)} bytes are no image") from None
 
 
-def _decode(part: Encoded, channels: int) -> np.ndarray:
+def decode(part: Encoded, channels: int) -> np.ndarray:
     """Decode all images to uint8 (N, channels, size, size), converting their colours if necessary.
 
     Raises `DataError` if they are not square or differ in size.
     """
-    mode = {1: "L", 3: "RGB"}[channels]
+    mode = viewer.MODES[channels]
     images = np.empty((0, 0, 0, 0), np.uint8)
     for index, (where, content) in enumerate(part):
         pixels = np.atleast_3d(_decoded(where, content, lambda image: np.asarray(in_colours(image, mode))))
@@ -225,3 +239,12 @@ def _decode(part: Encoded, channels: int) -> np.ndarray:
             raise DataError(f"{where} has {size} pixels instead of {wanted}")
         images[index] = pixels.transpose(2, 0, 1)
     return images
+
+
+def hash_unordered(parts: Iterable[Part]) -> str:
+    """Return the SHA-256 of labelled images, whatever their order within each part."""
+    sha = hashlib.sha256()
+    for images, labels in parts:
+        digests = (hashlib.sha256(image.tobytes()).hexdigest() for image in images)
+        sha.update(f"{images.shape}{sorted(zip(labels.tolist(), digests, strict=True))}".encode())
+    return sha.hexdigest()

@@ -13,8 +13,8 @@ import json
 import os
 import shutil
 import uuid
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -71,8 +71,6 @@ def kept(
     Returns:
         The result of `read`, or None if it cannot be stored, e.g. because the disk is full.
     """
-    from filelock import FileLock
-
     stats = [(os.path.relpath(path, folder), os.stat(path)) for path in files]
     listing = repr([(path, stat.st_size, stat.st_mtime_ns) for path, stat in stats])
     file = f"-{hashlib.sha256(listing.encode()).hexdigest()[:16]}".join(name)
@@ -82,12 +80,24 @@ def kept(
             return content
     is_closed = not folder.stat().st_mode & 0o200  # respected even for root, who could write to it
     for place in places[is_closed:]:
-        with suppress(OSError), FileLock(place / "lock"):
+        with suppress(OSError), _lock(place):
             if (content := _read_whole(place / file, read)) is not None:  # another process was faster
                 return content
             _replace(place / file, name, write)
             return read(place / file)
     return None
+
+
+@contextmanager
+def _lock(folder: Path) -> Iterator[None]:
+    """Wait for other processes that write into a folder. On a drive without locks, each does the work itself."""
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / "lock").open("a") as file:
+        with suppress(OSError, ImportError):  # Snakemake's own environment may lack the package
+            from filelock import lock_descriptor
+
+            lock_descriptor(file.fileno())
+        yield
 
 
 def _read_whole(path: Path, read: Callable[[Path], T]) -> T | None:

@@ -1,6 +1,6 @@
 """Reads the two common layouts of image data sets: tables from the Hugging Face hub, and one folder per class.
 
-`parts` finds the training and test images in a folder, without reading the images.
+`tested` names the parts that can serve as test set (`test`, `val`), the preferred one first. No image is read here.
 """
 
 from __future__ import annotations
@@ -74,14 +74,6 @@ class Encoded:
                 yield from _images_of(Path(path), self.column)
 
 
-def parts(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | None:
-    """Find the training and test images in a folder, or return None.
-
-    `tested` names the parts that can serve as test set (`test`, `val`); the first one that exists is used.
-    """
-    return _tables(folder, tested) or _pictures(folder, tested)
-
-
 def _visible(folder: Path | str, folders: bool) -> list[Path]:
     """List the files (or subfolders, if `folders`) in a folder, without hidden ones and other `HIDDEN` names."""
     if not os.path.isdir(folder):
@@ -107,13 +99,15 @@ def compose(name: str) -> str:
     return unicodedata.normalize("NFC", name)
 
 
-def _tables(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | None:
-    shards = find_shards(folder)
-    test = next((part for part in tested if part in shards), None)
-    return (read_table(shards["train"]), read_table(shards[test])) if "train" in shards and test else None
+def find_tables(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded | None] | None:
+    """Find the training and test tables in a folder. The hub gives the label -1 to images whose classes are secret."""
+    if "train" not in (shards := _find_shards(folder)):
+        return None
+    tests = (read_table(shards[part]) for part in tested if part in shards)
+    return read_table(shards["train"]), next((table for table in tests if (table.classes != -1).any()), None)
 
 
-def find_shards(folder: Path) -> dict[str, list[Path]]:
+def _find_shards(folder: Path) -> dict[str, list[Path]]:
     """Find each part's tables in a folder, `train-00000-of-00005.parquet`, or its subfolders, `train/0000.parquet`."""
     shards: dict[str, list[Path]] = {}
     for place in (folder, *(below for below in folders_in(folder) if below.name.lower() in SPLITS)):
@@ -174,7 +168,7 @@ def find_part_folders(folder: Path) -> dict[str, Path]:
     return {SPLITS[name]: by_name[name] for name in reversed(SPLITS) if name in by_name}
 
 
-def _pictures(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | None:
+def find_pictures(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded] | None:
     """Find class folders in a `train` and a `test` or `val` folder."""
     parts = find_part_folders(folder)
     test = next((part for part in tested if part in parts), None)

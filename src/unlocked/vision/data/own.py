@@ -34,35 +34,17 @@ NAMED = 3  # files that a message names
 
 
 @dataclass(frozen=True)
-class OwnImages:
-    """A user's images, with the training set's classes."""
+class OwnImages(images.EncodedImages):
+    """A user's images. The fields are those of `Layout`."""
 
-    about: Description
-    layout: Layout
-
-    @property
-    def parts(self) -> dict[str, Encoded]:
-        """The training images and, if there are any, the test images."""
-        return {"train": self.layout.train} | ({"test": self.layout.test} if self.layout.test else {})
-
-    @functools.cached_property
-    def names(self) -> list[str]:
-        """Names of the classes in the order of their labels; empty for tables that have only numbers."""
-        return images.order_classes(self.about, self.layout.train)
-
-    @functools.cached_property
-    def labels(self) -> dict[str, np.ndarray]:
-        return {name: self._number(part) for name, part in self.parts.items()}
-
-    @property
-    def classes(self) -> int:
-        return 1 + max(int(labels.max()) for labels in self.labels.values())
+    left_out: list[str]
+    guess: str
 
     @property
     def counts(self) -> tuple[int, int]:
         """Numbers of training and test images, with those that only decoding will show to be unreadable."""
         count = len(self.labels["train"])
-        if self.layout.test is not None:
+        if self.test is not None:
             return count, len(self.labels["test"])
         held = int(self._hold_out(np.ones(count, bool)).sum())
         return count - held, held
@@ -70,14 +52,14 @@ class OwnImages:
     @property
     def source(self) -> str:
         """One line that says where the images are."""
-        return str(self.layout.place)
+        return str(self.folder)
 
     @functools.cached_property
     def digest(self) -> str:
         """SHA-256 of the images' files, names and classes. Moving or copying the folder does not change it."""
         sha = hashlib.sha256()
         for name, part in self.parts.items():
-            contents = kept.value(part.files, self.layout.place, f"{name}.digest", functools.partial(_hash_files, part))
+            contents = kept.value(part.files, self.folder, f"{name}.digest", functools.partial(_hash_files, part))
             names = _list_names(part) if part.column is None else []
             sha.update(ascii([contents, names, part.classes.tolist()]).encode())
         return sha.hexdigest()
@@ -87,9 +69,9 @@ class OwnImages:
         """The grey values of deep images that become black and white."""
         if self.about.legacy:
             return None
-        part = self.layout.train
+        part = self.train
         headers = viewer.read_headers(part.contents())
-        window = kept.value(part.files, self.layout.place, "window", lambda: viewer.choose_window(headers))
+        window = kept.value(part.files, self.folder, "window", lambda: viewer.choose_window(headers))
         return (window[0], window[1]) if window else None
 
     def read(self, verify: bool, size: int | None, threads: int) -> Read:
@@ -97,13 +79,13 @@ class OwnImages:
         self._check(verify)
         size = size or self._choose_size()
         parts = []
-        left_out = list(self.layout.left_out)
-        notes = [] if self.about.is_folder else [images.describe_part(self.about, self.classes, self.counts[0])]
+        left_out = list(self.left_out)
+        notes = [] if self.about.is_folder else [self.describe_share(self.counts[0])]
         for name, part in self.parts.items():
             pixels, labels, is_shown = self._read_part(name, part, size, threads)
             rows = np.flatnonzero(~is_shown).tolist()
             left_out += [part.files[row] if part.column is None else f"row {row} of the {name} table" for row in rows]
-            if self.layout.test is None:
+            if self.test is None:
                 held = self._hold_out(is_shown)
                 parts += [(pixels[~held], labels[~held]), (pixels[held], labels[held])]
                 notes.append("a fifth held out for testing")
@@ -122,17 +104,14 @@ class OwnImages:
     def _check(self, verify: bool) -> None:
         if self.about.is_folder and self.classes < 2:
             raise DataError(f"{self.source}: has one class; it needs a folder for each of two or more")
-        if not self.about.is_folder and self.classes > self.about.classes:
-            raise DataError(f"{self.source}: has {self.classes} classes, and {self.about.title} {self.about.classes}")
-        for part in self.parts.values() if verify else ():
-            part.refuse_lost_files()
-        if self.layout.guess:
-            say(f"{self.source}: {self.layout.guess}")
+        self.check_files(verify)
+        if self.guess:
+            say(f"{self.source}: {self.guess}")
         self._check_losses()
 
     def _check_losses(self) -> None:
         """Refuse images that reading would blank, and say if it uses only a part of each. A sample of them decides."""
-        part = self.layout.train
+        part = self.train
         if part.column is None:
             part = Encoded(part.files[:: -(-len(part.files) // SAMPLED)], part.classes)
         sample = [*viewer.read_headers(itertools.islice(part.contents(), SAMPLED))]
@@ -145,21 +124,6 @@ class OwnImages:
         if sum(getattr(image, "n_frames", 1) > 2 for image in sample) > half:
             say(f"{self.source}: most images have several frames, and only the first is used")
 
-    def _number(self, part: Encoded) -> np.ndarray:
-        """Return labels from 0. Names are compared without regard to case, unless only that tells classes apart."""
-        if part.is_numbered:
-            if part.classes.min() < 0:
-                raise DataError(f"{part.files[0]}: its labels must be 0 or more")
-            return part.classes.astype(np.int64)
-        by_name = {name.casefold(): label for label, name in enumerate(self.names)}
-        by_name |= {name: label for label, name in enumerate(self.names)}
-        present, of_each = np.unique(part.classes, return_inverse=True)
-        labels = [by_name.get(name, by_name.get(name.casefold())) for name in map(str, present)]
-        if None in labels:
-            odd = present[labels.index(None)]
-            raise DataError(f"{self.source}: the class {odd} has test images but none to train: add some, or rename it")
-        return np.array(labels, np.int64)[of_each]
-
     def _hold_out(self, is_shown: np.ndarray) -> np.ndarray:
         """Return a mask that holds out about a fifth of the readable images.
 
@@ -168,15 +132,15 @@ class OwnImages:
         """
         if self.about.legacy:
             return _hold_out_by_position(self.labels["train"][is_shown])
-        part = self.layout.train
+        part = self.train
         if part.column is None:
-            return _draw_lots(map(os.fsencode, _list_names(part)))[is_shown]
-        return kept.array(part.files, self.layout.place, "held", lambda: _draw_lots(part.contents()))[is_shown]
+            return np.array(_draw_lots(map(os.fsencode, _list_names(part))))[is_shown]
+        return np.array(kept.value(part.files, self.folder, "held", lambda: _draw_lots(part.contents())))[is_shown]
 
     def _choose_size(self) -> int:
         """Return the usual size, or that of the largest training image if all are smaller."""
         largest = 0
-        for image in viewer.read_headers(self.layout.train.contents()):
+        for image in viewer.read_headers(self.train.contents()):
             largest = max(largest, min(image.size))
             if largest >= self.about.size:
                 break
@@ -186,43 +150,31 @@ class OwnImages:
         """Return the images of a part that can be decoded, their labels, and for each image whether it can."""
         labels = self.labels[name]
         if not self.about.in_memory:
-            return *images.list_files(self.layout.place, name, part, labels), np.ones(len(labels), bool)
+            return *self.list_files(name), np.ones(len(labels), bool)
         decode = functools.cache(lambda: self._decode(part, size, threads))
         form = f"{name}.{size}x{self.about.channels}"
         if not self.about.is_folder:
             form += ".area"
         if self.window:
             form += ".{}to{}".format(*self.window)
-
-        def write(new: Path) -> None:
-            new.mkdir()
-            for number, array in enumerate(decode()):
-                np.save(new / f"{number}.npy", array)
-
-        def read(folder: Path) -> tuple[np.ndarray, np.ndarray]:
-            return np.load(folder / "0.npy", mmap_mode="c"), np.load(folder / "1.npy")
-
-        pixels, is_shown = kept.kept(part.files, self.layout.place, (form, ""), write, read) or decode()
+        pixels = kept.array(part.files, self.folder, form, lambda: decode()[0])
+        is_shown = np.array(kept.value(part.files, self.folder, form, lambda: decode()[1]))
         return pixels, labels[is_shown], is_shown
 
-    def _decode(self, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, np.ndarray]:
+    def _decode(self, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, list[bool]]:
         """Return the images that can be decoded, uint8 (N, channels, size, size), and for each image whether it can."""
         pixels = np.empty((len(part.classes), self.about.channels, size, size), np.uint8)
-        is_shown = np.zeros(len(pixels), bool)
+        is_shown = []
         count = 0
-        for row, image in enumerate(self._scale_all(part, size, threads)):
-            if image is not None:
-                pixels[count] = image
-                is_shown[row] = True
-                count += 1
-        return pixels[:count], is_shown
-
-    def _scale_all(self, part: Encoded, size: int, threads: int) -> Iterator[np.ndarray | None]:
-        """Yield `_scale` of each image, with only a few files in memory at a time."""
         contents = part.contents()
         with ThreadPoolExecutor(threads) as pool:
-            while some := list(itertools.islice(contents, 8 * threads)):
-                yield from pool.map(self._scale, some, itertools.repeat(size))
+            while some := list(itertools.islice(contents, 8 * threads)):  # only a few files are in memory at a time
+                for image in pool.map(self._scale, some, itertools.repeat(size)):
+                    is_shown.append(image is not None)
+                    if image is not None:
+                        pixels[count] = image
+                        count += 1
+        return pixels[:count], is_shown
 
     def _scale(self, content: bytes, size: int) -> np.ndarray | None:
         """Return an image as uint8 (channels, size, size), or None if it cannot be decoded."""
@@ -241,7 +193,7 @@ def find(about: Description, root: Path) -> OwnImages | None:
         wanted = compose(about.title)
         places = [(folder.name, folder) for folder in folders_in(root)] + [(root.resolve().name, root)]
         folder = next((folder for name, folder in places if compose(name) == wanted and folder.is_dir()), None)
-        return None if folder is None else OwnImages(about, _sort(find_layout(folder, about.tested)))
+        return None if folder is None else OwnImages(about, *_sort(find_layout(folder, about.tested)))
     folders = [] if about.archived(root) else images.called(root, about.folders)
     if not folders:
         return None
@@ -251,7 +203,7 @@ def find(about: Description, root: Path) -> OwnImages | None:
         if _can_read(about, root):
             return None
         raise
-    return None if layout.test is None and _can_read(about, root) else OwnImages(about, layout)
+    return None if layout.test is None and _can_read(about, root) else OwnImages(about, *layout)
 
 
 def measure(about: Description, train: Part) -> Description:
@@ -297,8 +249,8 @@ def _hash_files(part: Encoded) -> str:
     return hashlib.sha256(b"".join(hashlib.sha256(content).digest() for content in part.contents())).hexdigest()
 
 
-def _draw_lots(keys: Iterator[bytes]) -> np.ndarray:
-    return np.array([int.from_bytes(hashlib.sha256(key).digest()[:8]) % HELD_OUT == 0 for key in keys], bool)
+def _draw_lots(keys: Iterator[bytes]) -> list[bool]:
+    return [int.from_bytes(hashlib.sha256(key).digest()[:8]) % HELD_OUT == 0 for key in keys]
 
 
 def _hold_out_by_position(labels: np.ndarray) -> np.ndarray:

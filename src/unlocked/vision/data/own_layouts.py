@@ -26,7 +26,7 @@ FOLD = re.compile(r"(cv|k?fold|split|part|batch|shard)[ _-]*\d+", re.IGNORECASE)
 class Layout(NamedTuple):
     """Where the images of a folder are."""
 
-    place: Path
+    folder: Path
     train: Encoded
     test: Encoded | None  # None if there are no test images with classes
     left_out: list[str]  # files that are named like images, but have no class or no readable format
@@ -52,12 +52,9 @@ def _unwrap(folder: Path) -> Path:
 
 
 def _in_tables(folder: Path, tested: Sequence[str]) -> Layout | None:
-    """Find tables of the hub, which gives the label -1 to test images whose classes are secret."""
     for place in layouts.search(folder):
-        if "train" in (shards := layouts.find_shards(place)):
-            tests = (layouts.read_table(shards[part]) for part in tested if part in shards)
-            test = next((table for table in tests if (table.classes != -1).any()), None)
-            return Layout(place, layouts.read_table(shards["train"]), test, [])
+        if tables := layouts.find_tables(place, tested):
+            return Layout(place, *tables, [])
     return None
 
 

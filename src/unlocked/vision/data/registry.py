@@ -52,8 +52,7 @@ class Description:
         tested: Parts that can serve as test set; the first one that a copy has is used.
         lossless: Whether the original images are free of lossy compression. If so, JPEG copies are reported as such.
         names: Class names in the order of their labels, as regular expressions for lower-case letters and digits.
-            The first alternative is the one that is shown. Without them, the
-            classes of a copy are numbered alphabetically.
+            The first alternative is shown. Without them, the classes of a copy are numbered alphabetically.
         archived: Returns whether the authors' archive is in a given folder of data sets. It is preferred to copies.
         editions: Shorter sides, in pixels, of the smaller editions of a data set that is not kept in memory.
         packed: Returns the archive in a given folder of data sets that `read` would unpack, or None.

@@ -1,0 +1,81 @@
+"""Downloads data sets from the Hugging Face hub, and checks that they have the original's pixels and labels."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+
+from unlocked._utils.atomic import atomically
+from unlocked._utils.console import say
+from unlocked.vision.data import images, kept, layouts
+from unlocked.vision.data.registry import DATASETS, Part, Read
+
+PARTS = ("train", "test")
+
+
+class Repository(NamedTuple):
+    """A data set on the hub. `summarise` gives `original` for the authors' training and test set, in any order."""
+
+    name: str
+    revision: str
+    folder: str
+    summarise: Callable[[Sequence[Part]], object]
+    original: object
+
+
+def sum_pixels(parts: Sequence[Part]) -> object:
+    """Return the sum of each channel over the training images, and for each part the sizes that its classes have."""
+    sums = parts[0][0].sum((0, 2, 3), dtype=np.int64).tolist()
+    return sums, [{*np.bincount(labels).tolist()} for _, labels in parts]
+
+
+REPOSITORIES = {
+    "cifar10": Repository(
+        "uoft-cs/cifar10",
+        "0b2714987fa478483af9968de7c934580d0bb9a2",
+        "plain_text",
+        images.hash_unordered,
+        "3a79c5804a6dd541415f1ad9d5d50c1c3a4fb5caefc8b92f3585ae4c922ec3c1",
+    ),
+    "cifar100": Repository(
+        "uoft-cs/cifar100",
+        "aadb3af77e9048adbea6b47c21a81e47dd092ae5",
+        "cifar100",
+        sum_pixels,
+        ([6_620_373_279, 6_352_382_090, 5_756_623_363], [{500}, {100}]),  # from its widely quoted means of 16 digits
+    ),
+    "fashion_mnist": Repository(
+        "zalando-datasets/fashion_mnist",
+        "531be5e2ccc9dba0c201ad3ae567a4f3d16ecdd2",
+        "fashion_mnist",
+        images.hash_unordered,
+        "8c508667d0575e49cce4bfe7b0b30ee22d36a5ae9232c1934a426e80504aedac",
+    ),
+}
+
+
+def download_copy(name: str, root: Path, verify: bool) -> Read:
+    """Download a data set into the hub's cache, check it, and only then copy it to where `images.find` looks."""
+    from huggingface_hub import hf_hub_download
+    from tqdm import tqdm
+
+    about = DATASETS[name]
+    repository = REPOSITORIES[name]
+    say(f"downloading {about.title} from the Hugging Face hub, {repository.name}")
+    fetch = partial(hf_hub_download, repository.name, repo_type="dataset", revision=repository.revision)
+    # The library's own bar would show only on a terminal, and not through the workflow's pipe.
+    files = [Path(fetch(f"{repository.folder}/{part}-00000-of-00001.parquet", tqdm_class=tqdm)) for part in PARTS]
+    tables = [layouts.read_table([path]) for path in files]
+    parts = [(images.decode(table, about.channels), table.classes) for table in tables]
+    if verify and repository.summarise(parts) != repository.original:
+        raise ValueError(f"the pixels or labels in {files[0].parent} are not the original's")
+    folder = root / name / f"hub-{repository.revision[:8]}"
+    for part, path, (pixels, _) in zip(PARTS, files, parts, strict=True):
+        copy = atomically(folder / path.name, partial(shutil.copyfile, path))
+        kept.array([str(copy)], folder, part, partial(np.asarray, pixels))
+    return images.Found(about, folder, *(layouts.read_table([folder / path.name]) for path in files)).read(verify)
