@@ -7,10 +7,9 @@ import torch
 from torch import nn
 
 from unlocked.vision import models
-from unlocked.vision.networks import WHOLE
 
 
-@pytest.mark.parametrize("name", WHOLE)
+@pytest.mark.parametrize("name", models.MODELS)
 @pytest.mark.parametrize(("channels", "size", "width"), [(1, 8, 0.25), (3, 32, 0.125), (2, 65, 0.07)])
 def test_logits_have_a_row_per_image_and_gradients_reach_every_parameter(
     name: str, channels: int, size: int, width: float

@@ -11,7 +11,7 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from unlocked.errors import SettingError
 from unlocked.vision import auxiliary, blocks, models, networks
-from unlocked.vision.networks import AUXILIARIES, IN_BLOCKS, NETWORKS, WHOLE, Cost
+from unlocked.vision.networks import AUXILIARIES, IN_BLOCKS, NETWORKS, Cost, list_networks
 
 KEPT = (nn.Conv2d, nn.BatchNorm2d, nn.GroupNorm, nn.MaxPool2d, nn.AdaptiveAvgPool2d, nn.Linear)
 SHAPE = ("classes", "channels", "size", "width")
@@ -108,7 +108,7 @@ def test_count_and_largest_of_the_blocks(name: str) -> None:
 @pytest.mark.parametrize("name", NETWORKS)
 def test_widths_are_refused_where_building_refuses_them(name: str) -> None:
     def build(width: float) -> None:
-        if name in WHOLE:
+        if name not in IN_BLOCKS:
             models.build(name, classes=10, channels=3, size=8, width=width)
         else:
             blocks.build(name, width=width)
@@ -122,6 +122,6 @@ def test_widths_are_refused_where_building_refuses_them(name: str) -> None:
 
 
 def test_names_are_those_that_can_be_built() -> None:
-    assert tuple(models.MODELS) == WHOLE
+    assert list(models.MODELS) == list_networks(in_blocks=False)
     with pytest.raises(SettingError, match="model = 'vgg'"):
         networks.check_width("vgg", 1.0)
