@@ -13,7 +13,7 @@ from unlocked.errors import Interrupted
 from unlocked.papers.run import Run
 from unlocked.store import integrity, record
 from unlocked.store.record import Record
-from unlocked.training import loop, runner
+from unlocked.training import runner
 
 
 class StopAfter:
@@ -44,11 +44,9 @@ def of_other_code(folder: Path) -> None:
 
 def assert_survives_stops(run: Run, data: Any, folder: Path, stops: int = 2) -> None:
     """Check that a run that is stopped between evaluations and continued leaves the record of an uninterrupted run."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(loop, "STEPS_PER_CHECK", 1)
-        for _ in range(stops):
-            with pytest.raises(Interrupted):
-                train_here(run, folder / "stopped", data, StopAfter(1))
+    for _ in range(stops):
+        with pytest.raises(Interrupted):
+            train_here(run, folder / "stopped", data, StopAfter(1))
     continued, whole = (train_here(run, folder / place, data) for place in ("stopped", "whole"))
     assert continued.summary["provenance"]["resumed"] == stops
     assert not record.partial_folder(continued.folder).exists()

@@ -61,7 +61,7 @@ def fake_record(run: Run, results: Path, metrics: list[str]) -> None:
             "hardware": {"processor": "Analytical Engine", "generation": "first", "cores": 2, "platform": "Linux"},
             "threads": 1,
             "seed": run.seed,
-            "code": "0123456789abcdef",
+            "code": run.code,
             "data": {"name": "digits", "source": "a <b>source</b>", "checksum": "f" * 64},
             "resumed": 0,
         },

@@ -149,10 +149,7 @@ def test_changes_that_would_have_no_effect_are_refused(words, right, capsys):
 @pytest.mark.parametrize(
     "line",
     [
-        "train run.yaml --runs x",
-        "runs --restore --against a.csv",
-        "runs --against a.csv --out b.csv",
-        "report --wandb --out page.html",
+        "runs --against a.csv --small",
         "data digits digits --out a.json",
         "bench gossip --width 2",
     ],
@@ -160,6 +157,23 @@ def test_changes_that_would_have_no_effect_are_refused(words, right, capsys):
 def test_the_last_option_would_have_no_effect(line, capsys):
     option = line.rpartition("--")[2].replace("=", " ").split()[0]
     assert f"--{option} = " in refusal(line.split(), capsys)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "train run.yaml --runs x",
+        "runs --restore --against a.csv",
+        "runs --against a.csv --out b.csv",
+        "report --wandb --out page.html",
+        "train run.yaml --deadline soon",
+    ],
+)
+def test_a_line_that_cannot_be_meant_is_answered_by_one(line, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        cli.main(line.split())
+    (said,) = capsys.readouterr().err.splitlines()
+    assert line.split()[-2] in said
 
 
 @pytest.mark.parametrize("name", ["mine.csv", "mine.zip", "mine", "lr0.1"])

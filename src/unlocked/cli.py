@@ -16,7 +16,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from unlocked import __version__
 from unlocked._utils import paths
@@ -49,7 +49,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "names": {"nargs": "+", "metavar": "NAME", "help": "one or more names"},
     "selection": {"nargs": "*", "metavar": "ITEM|SETTING=VALUE", "help": "e.g. acid_table_4 workers=32,64 seed=0"},
     "words": {"nargs": argparse.REMAINDER, "help": "targets, --config KEY=VALUE, and other options of Snakemake"},
-    "configs": {"nargs": "*", "type": Path, "metavar": "CONFIG", "help": "settings files, one per run"},
+    "configs": {"nargs": "*", "default": [], "type": Path, "metavar": "CONFIG", "help": "settings files, one per run"},
     "--scale": {"default": "quick", "help": "quick, reduced, photographs, gpu, paper (default: %(default)s)"},
     "--set": {**PAIRS, "help": "change settings of the scale, e.g. seeds=[0,1,2]"},
     "--runtime": {**PAIRS, "help": "how runs are executed, e.g. device=cuda"},
@@ -67,7 +67,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, from recorded or shipped runs"},
     "--gallery": {**FLAG, "help": "write all tables and figures on a Markdown page, instead of the HTML report"},
     "--wandb": {**FLAG, "help": "write the W&B reports, offline, instead of the HTML report"},
-    "--upload": {**FLAG, "help": "with --wandb: upload the offline runs and save the reports"},
+    "--upload": {**FLAG, "help": "with --wandb: upload the runs and save the reports"},
     "--dry-run": {**FLAG, "help": "with --wandb: show what --upload would send"},
     "--turns": {"type": int, "default": 7, "help": "number of timings of each implementation (default: 7)"},
     "--width": {"type": float, "default": 1.0, "help": "width of the network in forward_gradient (default: 1)"},
@@ -93,6 +93,17 @@ def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = Non
     from unlocked.report.sources import Sources
 
     return Sources(read_plan(arguments, only), arguments.results, arguments.figures)
+
+
+def read_any_sources(arguments: argparse.Namespace) -> Sources:
+    """Return the sources of a scale, which needs no file if the results have runs of it."""
+    from unlocked.planning.config import read_runtime, scale_names
+    from unlocked.report.sources import Sources, plan_nothing
+    from unlocked.store.catalogue import list_folders
+
+    if arguments.set or arguments.scale in scale_names() or not list_folders(arguments.results, arguments.scale):
+        return read_sources(arguments)
+    return Sources(plan_nothing(arguments.scale, read_runtime(arguments.runtime)), arguments.results, arguments.figures)
 
 
 def note_kept(sources: Sources, path: Path) -> bool:
@@ -254,17 +265,21 @@ def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
 
 
 def runs(arguments: argparse.Namespace) -> None:
-    """Pack a scale's runs with a table of them, compare them with an earlier table, or restore packed runs."""
+    """Pack runs with a table of them, compare them with an earlier table, or restore packed runs."""
     from unlocked.report import runs_table
 
-    sources = read_sources(arguments)
+    if arguments.small and not arguments.out:
+        raise SettingError("--small", True, "is for checkpoints and weights, which need a file of their own: add --out")
+    all_scales = arguments.scale is None
+    arguments.scale = arguments.scale or OPTIONS["--scale"]["default"]
+    sources = read_any_sources(arguments)
     if arguments.restore:
         print(runs_table.restore(sources, arguments.restore))
     elif arguments.against:
-        print(runs_table.compare(runs_table.table(sources), arguments.against, sources.records))
+        print(runs_table.compare_results(sources, arguments.against, all_scales))
     else:
         out = arguments.out or arguments.figures / sources.plan.scale.name / "runs.csv"
-        print(runs_table.write(sources, out, arguments.small))
+        print(runs_table.write(sources, out, arguments.small, all_scales))
 
 
 def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
@@ -313,13 +328,13 @@ def pilot(arguments: argparse.Namespace) -> None:
 def report(arguments: argparse.Namespace) -> None:
     """Write the HTML report, the gallery or the W&B reports."""
     from unlocked.report import gallery, html
-    from unlocked.tracking import reports, sync
+    from unlocked.tracking import reports
 
     if not arguments.wandb and (arguments.upload or arguments.dry_run):
         raise SettingError("--upload" if arguments.upload else "--dry-run", True, "is for the W&B reports: add --wandb")
     if arguments.gallery and arguments.wandb:
         raise SettingError("--gallery", True, "writes another report than --wandb: give one of them")
-    sources = read_sources(arguments)
+    sources = read_any_sources(arguments) if arguments.wandb else read_sources(arguments)
     if arguments.gallery:
         out = arguments.out or arguments.figures / sources.plan.scale.name / "gallery.md"
         print(gallery.write_gallery(sources, out))
@@ -328,19 +343,16 @@ def report(arguments: argparse.Namespace) -> None:
     elif arguments.dry_run:
         print(f"would upload {reports.listing(sources, reports.destination(sources))}")
     else:
-        sync.create_missing_runs(sources)
         print(*reports.write(sources), sep="\n")
         for address in reports.upload(sources) if arguments.upload else ():
             print(address)
-        if arguments.upload:
-            sync.require_arrival(sources)
 
 
 def browse(arguments: argparse.Namespace) -> None:
-    """Collect links to a scale's W&B runs in one folder, to view them in the terminal with `wandb leet`."""
+    """Write a scale's runs into one folder, to view them in the terminal with `wandb leet`."""
     from unlocked.tracking import sync
 
-    folder = sync.browse(read_sources(arguments))
+    folder = sync.browse(read_any_sources(arguments))
     print(f"{len([*folder.glob('[!.]*')])} runs in {folder}; curves in the terminal: wandb leet {folder}")
 
 
@@ -396,17 +408,17 @@ def settings(arguments: argparse.Namespace) -> None:
 
 PLANNED = "--scale --set --runtime"
 RECORDED = f"{PLANNED} --results --figures"
-GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their options
+GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their options; a|b exclude each other
     "build and look": {
         reproduce: "words",
         cells: f"selection {RECORDED} --json",
-        report: f"{RECORDED} --out --gallery --wandb --upload --dry-run",
+        report: f"{RECORDED} --gallery --out|--wandb --upload --dry-run",
         browse: RECORDED,
         claims: f"{RECORDED} --json --power",
     },
     "train and compare": {
-        train: f"configs {RECORDED} --change --runs --items --again --alone --deadline",
-        runs: f"{RECORDED} --out --small --against --restore",
+        train: f"configs|--runs {RECORDED} --change --items --again --alone --deadline",
+        runs: f"{RECORDED} --out|--against|--restore --small",
         curves: f"selection {RECORDED} --out",
         evaluate: "run --results --runtime --json",
         data: "names --root --out",
@@ -424,28 +436,17 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
         item: f"names {RECORDED} --pending --serve",
     },
 }
-COMMANDS: dict[Action, str] = {action: options for group in GROUPS.values() for action, options in group.items()}
-
-
-_EXCLUDED: dict[Action, dict[str, str]] = {  # by command and option: the options that have no effect beside it
-    train: {"configs": "--runs"},
-    runs: {"--restore": "--against --out --small", "--against": "--out --small"},
-    report: {"--wandb": "--out"},
+COMMANDS = {action: options.replace("|", " ") for group in GROUPS.values() for action, options in group.items()}
+_SCALES: dict[Action, dict[str, Any]] = {  # commands with another `--scale`
+    docs: {"default": "reduced"},
+    curves: {"default": "paper"},
+    runs: {"default": None, "help": "any folder in the results (default: all for --out and --against, else quick)"},
 }
-_SCALES: dict[Action, str] = {docs: "reduced", curves: "paper"}  # commands with a default of their own
-_UNUSED: dict[Action, str] = {train: "--figures", doctor: "--figures"}  # scripts pass all folders to every command
 
 
-def _check_options(parsed: argparse.Namespace) -> None:
-    """Refuse options that exclude each other, and name those that the command does not use."""
-    values = {name: getattr(parsed, name.lstrip("-").replace("-", "_")) for name in COMMANDS[parsed.action].split()}
-    given = {name: value for name, value in values.items() if value and value != OPTIONS[name].get("default")}
-    for option, others in _EXCLUDED.get(parsed.action, {}).items():
-        for other in others.split():
-            if option in given and other in given:
-                raise SettingError(other, str(given[other]), f"has no effect with {option}: give one of them")
-    if (option := _UNUSED.get(parsed.action, "")) in given:
-        say(f"{option} has no effect on {parsed.command}")
+class Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        self.exit(2, f"unlocked: {message}; see {self.prog} --help\n")
 
 
 def list_commands() -> str:
@@ -459,16 +460,18 @@ def list_commands() -> str:
 def parser() -> argparse.ArgumentParser:
     about = f"From config to figure, in one step or step by step.\n{list_commands()}"
     raw = argparse.RawDescriptionHelpFormatter
-    top = argparse.ArgumentParser(prog="unlocked", description=about, formatter_class=raw, usage="unlocked COMMAND ...")
+    top = Parser(prog="unlocked", description=about, formatter_class=raw, usage="unlocked COMMAND ...")
     top.add_argument("--version", action="version", version=f"unlocked {__version__}")
     commands = top.add_subparsers(dest="command", required=True, metavar="COMMAND", help=argparse.SUPPRESS)
-    for action, options in COMMANDS.items():
+    for action, options in (pair for group in GROUPS.values() for pair in group.items()):
         more: dict[str, Any] = {"add_help": False, "prefix_chars": "\0"} if action is reproduce else {}  # for Snakemake
         more["prog"] = f"unlocked {action.__name__}"
         own = commands.add_parser(action.__name__, description=action.__doc__, **more)
-        for option in options.split():
-            own.add_argument(option, **OPTIONS[option])
-        own.set_defaults(action=action, **{"scale": _SCALES[action]} if action in _SCALES else {})
+        for names in options.split():
+            place = own.add_mutually_exclusive_group() if "|" in names else own
+            for name in names.split("|"):
+                place.add_argument(name, **OPTIONS[name] | (_SCALES.get(action, {}) if name == "--scale" else {}))
+        own.set_defaults(action=action)
     return top
 
 
@@ -521,4 +524,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
         allocator.collect_seldom()
         if parsed.action is train:
             allocator.keep_freed_memory()
-    return run_command(_check_options, parsed) or run_command(parsed.action, parsed)
+    if parsed.action in (train, doctor) and parsed.figures != OPTIONS["--figures"]["default"]:
+        say(f"--figures has no effect on {parsed.command}")
+    return run_command(parsed.action, parsed)

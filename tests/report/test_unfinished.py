@@ -125,7 +125,7 @@ def test_shipping_adds_files_and_rewrites_no_archive(sources, runs, monkeypatch,
     for _ in range(2):
         runs_table.write(replace(sources), table)
     assert sources.shipped_runs.read_bytes() == first
-    assert [archive.list_ids(path) for path in sources.packs[1:]] == [{runs[1].id}]
+    assert [archive.list_ids(path) for path in sources.catalogue.list_packs()[1:]] == [{runs[1].id}]
     assert sorted(pd.read_csv(table)["status"]) == ["completed", "completed", "unfinished"]
     fresh = replace(sources, results=tmp_path / "fresh")
     assert [one.run_id for one in fresh.finished] == [runs[0].id, runs[1].id]

@@ -9,7 +9,7 @@ from test_record import history, summary
 from comparison import assert_same_record
 from unlocked._utils import paths
 from unlocked.errors import DataError
-from unlocked.store import archive, integrity, record
+from unlocked.store import archive, integrity, record, travel
 
 
 @pytest.fixture
@@ -24,22 +24,13 @@ def packed(tiny_run, results):
 
 def test_records_are_the_same_on_a_new_disk(packed, tmp_path):
     runs, records, path = packed
-    assert archive.restore_records(path, tmp_path, runs) == [*runs]
+    assert travel.restore_runs(path, tmp_path) == dict.fromkeys(runs, travel.RESTORED)
     for one in records:
         again = record.load(integrity.folder_of(tmp_path, runs[one.folder.name]))
         assert_same_record(again, one)
-        assert again.run == one.run
+        assert again.run.identity() == one.run.identity()
         assert again.summary["provenance"] == one.summary["provenance"]
         assert integrity.matches_run(again.folder, again.run)
-
-
-def test_only_what_is_wanted_and_missing_is_made(packed, tmp_path):
-    runs, _, path = packed
-    first, second = runs
-    assert archive.restore_records(path, tmp_path, {first: runs[first]}) == [first]
-    assert archive.restore_records(path, tmp_path, runs) == [second]
-    assert archive.restore_records(path, tmp_path, runs) == []
-    assert archive.restore_records(tmp_path / "none.zip", tmp_path / "new", runs) == []
 
 
 def test_the_same_records_give_the_same_bytes(packed, tmp_path):
@@ -60,12 +51,17 @@ def test_what_was_read_before_does_not_change_what_is_read(packed):
     assert [line["summary"]["run_id"] for line, _ in archive.read(path)] == [*runs][1:]
 
 
-def test_the_folder_and_account_of_the_author_are_not_passed_on(packed, tmp_path):
-    runs, (one, _), _ = packed
-    passed_on = replace(one.run.runtime, threads=3)
-    own = replace(passed_on, data_root="/scratch/images", wandb_entity="lab", wandb_project="draft")
-    path = archive.pack([replace(one, run=replace(one.run, runtime=own))], tmp_path / "own.zip")
-    archive.restore_records(path, tmp_path, runs)
+@pytest.mark.parametrize("is_edited", [False, True], ids=["on packing", "on restoring"])
+def test_the_folder_and_account_of_the_author_are_not_passed_on(is_edited, packed, tmp_path, monkeypatch):
+    _, (one, _), _ = packed
+    passed_on = replace(one.run.runtime, threads=3, wandb="offline")
+    own = replace(passed_on, data_root="/scratch/images", verify_data=False, wandb="online", wandb_entity="lab")
+    with monkeypatch.context() as patch:
+        if is_edited:
+            patch.setattr(archive, "drop_personal", dict)
+        path = archive.pack([replace(one, run=replace(one.run, runtime=own))], tmp_path / "own.zip")
+    assert ("/scratch" in str(next(archive.read(path))[0])) == is_edited
+    travel.restore_runs(path, tmp_path)
     assert record.load(integrity.folder_of(tmp_path, one.run)).run.runtime == passed_on
 
 
@@ -77,14 +73,14 @@ def test_shipped_runs_read_their_data_from_the_default_folder(name):
 
 
 def test_a_file_that_cannot_be_read_is_named(packed, tmp_path):
-    runs, _, path = packed
+    _, _, path = packed
     (tmp_path / "runs.zip").write_bytes(path.read_bytes()[:-100])
     with pytest.raises(DataError, match=r"runs.zip: cannot be read"):
-        archive.restore_records(tmp_path / "runs.zip", tmp_path, runs)
+        travel.restore_runs(tmp_path / "runs.zip", tmp_path)
     with zipfile.ZipFile(tmp_path / "later.zip", "w") as later:
         later.writestr(archive.SETTINGS, '{"format": 99}')
     with pytest.raises(DataError, match="format 99, of a later version"):
-        archive.restore_records(tmp_path / "later.zip", tmp_path, runs)
+        travel.restore_runs(tmp_path / "later.zip", tmp_path)
 
 
 def test_no_record_makes_an_empty_file(tmp_path):

@@ -12,13 +12,13 @@ import pytest
 import torch
 
 from comparison import StopAfter, assert_same_record
-from unlocked.errors import Interrupted
+from unlocked.errors import DataError, Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.seeding import generator
-from unlocked.store import integrity, record
+from unlocked.store import checkpoints, integrity, record
 from unlocked.store.record import Record
-from unlocked.training import checkpoint, loop
+from unlocked.training import checkpoint, loop, pause
 from unlocked.training.recorder import Recorder
 
 
@@ -88,7 +88,7 @@ def test_every_span_is_evaluated(walk: Callable[..., Record]) -> None:
     assert one.summary["provenance"]["data"]["name"] == "none"
 
 
-@pytest.mark.parametrize("reads", range(9))
+@pytest.mark.parametrize("reads", [0, 15, 39, 40, 41, 81, 121])
 def test_a_stopped_run_ends_bit_identical(walk: Callable[..., Record], results: Path, reads: int) -> None:
     """A run that is stopped at any point leaves a checkpoint, from which the next call produces identical results.
 
@@ -141,34 +141,33 @@ def test_a_damaged_checkpoint_is_set_aside_and_the_run_starts_anew(
         {"done": "1"},
         {"training": {"position": torch.zeros(3), "done": 0}},
         {"training": {}},
-        {"identity": None, "training": 1},
+        {"identity": None},
     ],
     ids=str,
 )
-def test_a_checkpoint_that_does_not_fit_is_set_aside(
-    walk: Callable[..., Record], results: Path, capsys: pytest.CaptureFixture[str], changes: dict[str, Any]
+def test_a_checkpoint_that_does_not_fit_stays_and_nothing_is_trained(
+    walk: Callable[..., Record], results: Path, changes: dict[str, Any]
 ) -> None:
-    """An intact checkpoint that does not fit the training is set aside, and a new training starts from the beginning.
-
-    For example, its position does not exist in this training, or its state has other shapes.
-    """
+    """For example, its position does not exist in this training, or its state has other shapes."""
     with pytest.raises(Interrupted):
         walk(Walk(), StopAfter(4), "stopped")
     (path,) = results.rglob("checkpoint-*.pt")
-    if changes.get("identity", True) is None:
-        path = path.rename(path.with_name("foreign"))
-        torch.save([1, 2], path)
-        path = path.rename(path.with_name(checkpoint.checkpoint_name(path)))
-    else:
-        checkpoint.save_checkpoint(torch.load(path, weights_only=True) | changes, path.parent)
-    (path,) = results.rglob("checkpoint-*.pt")
-    with pytest.raises(checkpoint.UnusableCheckpoint):
+    path = checkpoint.save_checkpoint(torch.load(path, weights_only=True) | changes, path.parent)
+    with pytest.raises(DataError, match=rf"\A{path} .*\Z"):
         walk(Walk(), place="stopped")
-    anew = walk(Walk(), place="stopped")
-    assert anew.summary["provenance"]["resumed"] == 0
-    assert_same_record(anew, walk(Walk(), place="whole"))
-    assert len(capsys.readouterr().err.splitlines()) == 1
-    assert [kept.name for kept in anew.folder.glob("*checkpoint*")] == [f"damaged-{path.name}"]
+    assert [*results.rglob("*checkpoint*")] == [path]
+
+
+@pytest.mark.parametrize("harm", [lambda content: content[:-100], flipped])
+def test_a_damaged_checkpoint_costs_one_interval(walk, results, harm):
+    with pytest.raises(Interrupted):
+        walk(Walk(), StopAfter(9), "stopped", checkpoint_minutes=0)
+    newest, older = checkpoints.list_saved(next(results.rglob("*.partial")).with_suffix(""))
+    newest.path.write_bytes(harm(newest.path.read_bytes()))
+    continued = walk(Walk(), place="stopped")
+    assert (newest.gradients, older.gradients) == (10, 9)
+    assert [leg["steps"] for leg in continued.summary["provenance"]["legs"]] == [[0, 9], [9, 120]]
+    assert_same_record(continued, walk(Walk(), place="whole"))
 
 
 class Malicious:
@@ -187,7 +186,7 @@ def test_a_checkpoint_runs_no_code(walk: Callable[..., Record], results: Path, t
         walk(Walk(), StopAfter(4), "stopped")
     (path,) = results.rglob("checkpoint-*.pt")
     checkpoint.save_checkpoint({"identity": Malicious(tmp_path / "owned")}, path.parent)
-    with pytest.raises(checkpoint.UnusableCheckpoint):
+    with pytest.raises(DataError):
         walk(Walk(), place="stopped")
     assert not (tmp_path / "owned").exists()
 
@@ -201,8 +200,8 @@ def test_looks_are_rare(walk: Callable[..., Record], monkeypatch: pytest.MonkeyP
 
 
 def test_a_stop_after_the_last_step_is_too_late(walk: Callable[..., Record]) -> None:
-    """The stop flag is read nine times during this run; if it is set later, the run completes as usual."""
-    assert walk(Walk(), StopAfter(9)).summary["status"] == "completed"
+    """The stop flag is read 122 times during this run; if it is set later, the run completes as usual."""
+    assert walk(Walk(), StopAfter(122)).summary["status"] == "completed"
 
 
 def test_a_failure_of_the_machine_costs_no_checkpoint(
@@ -218,35 +217,50 @@ def test_a_failure_of_the_machine_costs_no_checkpoint(
 
     with monkeypatch.context() as patch:
         patch.setattr(Walk, "restore", restore)
-        with pytest.raises(torch.OutOfMemoryError):
+        with pytest.raises(DataError, match="memory"):
             walk(Walk(), place="stopped")
     assert path.exists()
     assert walk(Walk(), place="stopped").summary["provenance"]["resumed"] == 1
 
 
-def test_a_checkpoint_is_on_disk_before_the_older_one_goes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    checkpoint.save_checkpoint({"step": 1}, tmp_path)
-    (older,) = tmp_path.iterdir()
+def test_the_previous_checkpoint_stays_while_the_next_reaches_the_disk(tmp_path, monkeypatch):
+    oldest = checkpoint.save_checkpoint({"step": 0}, tmp_path)
+    previous = checkpoint.save_checkpoint({"step": 1}, tmp_path, oldest)
     flushed = []
 
     def flush(path: Path) -> None:
-        assert older.exists()
+        assert checkpoints.is_intact(previous)
+        assert len([*tmp_path.iterdir()]) == 2
         flushed.append(path.name)
 
-    with monkeypatch.context() as patch:
-        patch.setattr(checkpoint.integrity, "flush", flush)
-        checkpoint.save_checkpoint({"step": 2}, tmp_path)
+    monkeypatch.setattr(checkpoint.integrity, "flush", flush)
+    newest = checkpoint.save_checkpoint({"step": 2}, tmp_path, previous)
     assert flushed == ["checkpoint.new", tmp_path.name]
-    (newer,) = tmp_path.iterdir()
-    assert torch.load(newer, weights_only=True) == {"step": 2}
-    checkpoint.save_checkpoint({"step": 2}, tmp_path)
-    assert list(tmp_path.iterdir()) == [newer]
+    assert {*tmp_path.iterdir()} == {previous, newest}
+    assert torch.load(newest, weights_only=True) == {"step": 2}
 
 
-def test_a_stop_is_noticed_in_short_spans(walk: Callable[..., Record]) -> None:
-    """A stop is noticed even if spans have fewer steps than there are between two checks of the stop flag."""
+def test_deleted_checkpoints_take_no_room_in_a_bin(walk, monkeypatch):
+    sizes = []
+    unlink = Path.unlink
+
+    def move_to_bin(path, **options):
+        sizes.append(path.stat().st_size if path.exists() else 0)
+        unlink(path, **options)
+
+    monkeypatch.setattr(Path, "unlink", move_to_bin)
+    walk(Walk(spans=2, steps=3), checkpoint_minutes=0)
+    assert len(sizes) > 6
+    assert not any(sizes)
+
+
+def test_a_backup_by_links_keeps_its_checkpoint(walk, results, tmp_path):
     with pytest.raises(Interrupted):
-        walk(Walk(spans=9, steps=2), StopAfter(0))
+        walk(Walk(), StopAfter(4))
+    (path,) = results.rglob("checkpoint-*.pt")
+    os.link(path, tmp_path / path.name)
+    walk(Walk())
+    assert checkpoints.is_intact(tmp_path / path.name)
 
 
 def test_a_checkpoint_of_other_code_is_not_continued(walk: Callable[..., Record]) -> None:
@@ -268,18 +282,44 @@ def test_a_checkpoint_of_other_images_is_not_continued(
     assert walk(Walk(), place="stopped").summary["provenance"]["resumed"] == 0
 
 
-@pytest.mark.parametrize(("minutes", "steps", "checkpoints"), [(0, 40, 41), (5, 2, 4)])
-def test_checkpoints_come_in_time(
-    walk: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, minutes: float, steps: int, checkpoints: int
-) -> None:
-    """Checkpoints are written at the requested interval, even if every span is shorter than the interval."""
-    ticks = iter(range(10_000))  # each reading of the clock is two minutes later
+@pytest.mark.parametrize(
+    ("spans", "steps", "deadline", "saved_at"),
+    [
+        (1, 20, None, [6, 12, 18]),
+        (10, 2, None, [6, 12, 18]),
+        (10, 2, 1e6, [0, 6, 12, 18]),  # before the first evaluation, whose length is not known
+        (10, 2, 60 * 14.2, [0, 6, 12, 14, 15]),  # before the last, which might be cut short, and to pause
+    ],
+)
+def test_checkpoints_come_as_often_as_asked(tiny_run, results, monkeypatch, spans, steps, deadline, saved_at):
+    """A step takes a minute, and an evaluation seems to take 25 seconds."""
+    training = Walk(spans, steps)
     saved = []
-    save = torch.save
-    monkeypatch.setattr(checkpoint, "time", SimpleNamespace(monotonic=lambda: 120.0 * next(ticks)))
-    monkeypatch.setattr(torch, "save", lambda state, path: saved.append(save(state, path)))
-    walk(Walk(spans=12, steps=steps), checkpoint_minutes=minutes)
-    assert len(saved) == checkpoints
+    save = checkpoint.save_checkpoint
+    measure = training.measure
+    late = [0]
+
+    def measure_slowly(spans):
+        late[0] = 25
+        return measure(spans)
+
+    def read_clock():
+        seconds = 60.0 * training.done + late[0]
+        late[0] = 0
+        return seconds
+
+    def note(*arguments):
+        saved.append(training.done)
+        return save(*arguments)
+
+    training.measure = measure_slowly
+    monkeypatch.setattr(checkpoint, "time", SimpleNamespace(monotonic=lambda: 60.0 * training.done))
+    monkeypatch.setattr(pause, "time", SimpleNamespace(time=read_clock))
+    monkeypatch.setattr(checkpoint, "save_checkpoint", note)
+    run = tiny_run({"runtime.checkpoint_minutes": 5.5})
+    stop = SimpleNamespace(requested=None, deadline=deadline)
+    loop.run_loop(training, Recorder(integrity.folder_of(results, run), run, stop=stop), None)
+    assert saved == saved_at
 
 
 @pytest.mark.parametrize("diverges", [1, 17, 40, 41, 120])

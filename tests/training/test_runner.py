@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import signal
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -17,6 +20,7 @@ from comparison import assert_same_record, of_other_code
 from unlocked.errors import DataError, SettingError
 from unlocked.papers.run import Run
 from unlocked.store import integrity, record
+from unlocked.store.locks import try_lock
 from unlocked.store.record import Record
 from unlocked.training import runner
 
@@ -58,7 +62,7 @@ def harm_summary(folder: Path) -> None:
     path.write_text(path.read_text().replace('"status": "completed"', '"status": "diverged"'))
 
 
-@pytest.mark.parametrize("harm", [harm_config, empty_history, flip_bits, harm_summary])
+@pytest.mark.parametrize("harm", [harm_config, empty_history, flip_bits])
 def test_an_altered_record_is_set_aside_and_trained_again(
     tiny_run: MakeRun,
     trained: Callable[[Run], Record],
@@ -83,6 +87,49 @@ def test_an_altered_record_is_set_aside_and_trained_again(
     trained(run)
     assert before.folder.with_name(f"damaged-{run.id}.2").is_dir()
     assert capsys.readouterr().err.count("was moved to") == 2
+
+
+@pytest.mark.parametrize("harm", [harm_summary, lambda folder: (folder / "summary.json").unlink()])
+def test_a_lost_summary_costs_no_training(tiny_run, trained, results, harm):
+    before = trained(tiny_run())
+    harm(before.folder)
+    assert runner.train([before.run], results) == []
+    assert record.load(before.folder).summary == before.summary
+    harm(before.folder)
+    assert runner.train([before.run], results, again=True) == [before.run_id]
+
+
+def test_a_locked_run_is_trained_once_its_lock_is_free(tiny_run, results, monkeypatch):
+    run = tiny_run()
+    folder = integrity.folder_of(results, run)
+    with ExitStack() as holder:
+        assert holder.enter_context(try_lock(folder))
+        waited = []
+
+        def wait(_):
+            waited.append(record.partial_folder(folder).exists())
+            if len(waited) == 2:
+                holder.close()
+
+        monkeypatch.setattr(runner, "time", SimpleNamespace(sleep=wait))
+        assert runner.train([run], results) == [run.id]
+    assert waited == [False, False]
+
+
+@pytest.mark.parametrize("number", [errno.ENOSYS, errno.ENOTSUP, errno.ENOLCK])
+def test_a_drive_without_locks_has_none_that_could_be_left_behind(number, tmp_path, monkeypatch):
+    def refuse(*_):
+        raise OSError(number, "no locks")
+
+    monkeypatch.setattr(fcntl, "flock", refuse)
+    with try_lock(tmp_path / "run") as vanished, try_lock(tmp_path / "run") as next_machine:
+        assert (vanished, next_machine) == (True, True)
+
+
+def test_a_deadline_that_is_no_number_is_refused(tiny_run, results):
+    with pytest.raises(SettingError, match="deadline"):
+        runner.train([tiny_run()], results, deadline=float("nan"))
+    assert not results.exists()
 
 
 def test_data_are_loaded_once_and_before_any_training(
@@ -150,7 +197,7 @@ def test_an_ended_training_is_continued(
 
     SIGTERM and SIGINT end `train` with one line and the exit code that shells expect, 128 + the signal's number.
     """
-    run = tiny_run({"optim.epochs": 8, "evaluation.points": 20, "runtime.checkpoint_minutes": 0})
+    run = tiny_run({"optim.epochs": 8, "evaluation.points": 20, "runtime.checkpoint_minutes": 1e-4})
     folder = integrity.folder_of(results, run)
     process = start_command("train", config_file(run), "--results", results)
     assert [process.stdout.readline() for _ in range(4)][-1], process.stderr.read()

@@ -308,7 +308,7 @@ def write_costs(scales: Scales, scale: str) -> str:
 def write_histories(scales: Scales, scale: str) -> str:
     """Return the targets of a scale for which the histories of all runs are shipped."""
     sources = scales[scale]
-    known = set().union(*map(archive.list_ids, sources.packs))
+    known = set().union(*map(archive.list_ids, sources.catalogue.list_packs()))
     lines = ["| target | |", "|---|---|"]
     for paper in PAPERS:
         names = [f"`{item.id}`" for item in sources.items(paper) if item.runs and known.issuperset(item.runs)]

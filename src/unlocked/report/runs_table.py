@@ -11,7 +11,7 @@ import dataclasses
 import hashlib
 import math
 import zipfile
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -28,8 +28,10 @@ from unlocked.planning import _shipped, migrations
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import Plan
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
-from unlocked.store import archive, checkpoints, travel
-from unlocked.store.record import Record, load_readable, load_unfinished, to_frames
+from unlocked.store import archive, integrity, travel
+from unlocked.store.catalogue import list_folders
+from unlocked.store.migrations import UnsupportedRun
+from unlocked.store.record import Record, load_latest, to_frames
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
 MEASURED_TIME = ("seconds", "bytes")  # prefixes of metrics that measure the machine
@@ -50,15 +52,13 @@ def group(run: Run) -> str:
 
 
 def table(sources: Sources) -> pd.DataFrame:
-    """Return one row per finished run in the results, planned or not."""
-    return _tabulate(_load_all(sources), sources.plan)
+    """Return one row per run in the results: the planned ones in the order of the plan, then the others."""
+    return _sort_rows(_tabulate([*sources.on_disk.values()], sources.plan), sources.plan)
 
 
-def _load_all(sources: Sources) -> list[Record]:
-    """Return the scale's records: the planned ones in the order of the plan, then the others."""
-    folders = {*(sources.results / sources.plan.scale.name).glob("*/*")} - {one.folder for one in sources.records}
-    others = (one for one in load_readable(sorted(folders)) if one.run.id == one.run_id)
-    return list({one.run_id: one for one in (*sources.records, *others)}.values())
+def _sort_rows(rows: pd.DataFrame, plan: Plan) -> pd.DataFrame:
+    places = {name: place for place, name in enumerate(plan.runs)}
+    return rows.sort_values("run", key=lambda names: names.map(places), kind="stable", ignore_index=True)
 
 
 def _name_files(path: Path) -> tuple[Path, Path]:
@@ -93,82 +93,97 @@ def _is_repeatable(one: Record) -> bool:
     return len(machines) <= 1 and not one.restarts
 
 
-def write(sources: Sources, path: Path, small: bool = False) -> Path:
-    """Write the table of runs, and a zip file with their records beside it.
+def write(sources: Sources, path: Path, small: bool = False, all_scales: bool = False) -> Path:
+    """Add the runs in the results to a table of runs and to the zip file beside it. Both may be new.
 
-    If `path` is the usual place of the scale's table, rows and records of the existing files are kept for all runs
-    that are not recorded here, and unfinished runs have only their histories. Elsewhere, all runs of the scale are
-    written, also those that the plan lacks, with their checkpoints and weights; with `small`, in half precision and
-    without the optimiser's momentum.
+    At the usual place of the scale's table, the zip file has settings, summaries and histories. Elsewhere it also has
+    checkpoints and weights; with `small`, in half precision and without the optimiser's momentum. Raises `DataError`
+    if there is nothing to pack, and after packing the rest if some work is damaged.
     """
-    path, packed_path = _name_files(path)
-    if path.resolve() != (sources.figures / sources.plan.scale.name / "runs.csv").resolve():
-        rows = _pack_to_travel(sources, path, packed_path, small)
-    elif small:
-        raise SettingError("--small", True, "is for checkpoints and weights, which need a file of their own: add --out")
+    table_path, packed_path = _name_files(path)
+    if table_path.resolve() != (sources.figures / sources.plan.scale.name / _shipped.TABLE).resolve():
+        _pack_to_travel(sources, table_path, packed_path, small, all_scales)
+    elif small or path != table_path:
+        raise SettingError("--out", str(path), "is the scale's own, which holds no checkpoints: give another file")
     else:
-        rows = _extend_table(sources, path)
-    return atomically(path, lambda whole: rows.to_csv(whole, index=False, lineterminator="\n"))
+        _extend_table(sources, table_path)
+    return table_path
 
 
-def _refuse_emptying(path: Path, sources: Sources) -> None:
-    if path.is_file():
-        raise DataError(f"{path}: stays as it is, because no run of this scale is recorded in {sources.results}")
+def _save_table(rows: pd.DataFrame, earlier: pd.DataFrame | None, plan: Plan, path: Path) -> None:
+    """Write rows, and those `earlier` ones that are of other runs."""
+    if earlier is not None and len(earlier := earlier[~earlier.index.isin(rows["run"])]):
+        rows = pd.concat([earlier.reset_index(), rows])
+    atomically(path, lambda whole: _sort_rows(rows, plan).to_csv(whole, index=False, lineterminator="\n"))
 
 
-def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool) -> pd.DataFrame:
-    """Pack all runs of the scale that are in the results, and return their table."""
-    scale = sources.results / sources.plan.scale.name
-    finished = {one.run_id: one for one in _load_all(sources)}
-    begun = []
-    for folder in sorted({file.parent.with_suffix("") for file in scale.glob("*/*/checkpoint-*.pt")}):
-        if folder.name in finished and folder.name not in sources.catalogue.unfinished:
-            continue
-        run = sources.plan.possible_runs.get(folder.name)
-        saved = sources.catalogue.find_checkpoint(folder.name) or next(iter(checkpoints.list_saved(folder)), None)
-        if saved and (run or saved.settings):
-            begun.append((load_unfinished(saved, run), saved))
-            finished.pop(folder.name, None)
-        else:
-            say(f"{folder.name} is not packed: its checkpoint is damaged, or needs the --set of its training")
-    if not (finished or begun):
-        _refuse_emptying(table if table.exists() else path, sources)
-    travel.pack_runs(finished.values(), begun, path, small)
-    if begun:
-        size = human_bytes(path.stat().st_size)
-        say(f"{path} ({size}) has {plural(len(begun), 'unfinished run')} and {len(finished)} finished")
-    return _tabulate([*finished.values(), *(one for one, _ in begun)], sources.plan)
+def _explain_no_runs(path: Path, results: Path, scale: str | None) -> DataError:
+    others = sorted({folder.parts[-3] for folder in list_folders(results)})
+    advice = f"its scales are {', '.join(others)}" if others else "is that the folder of --results?"
+    what = f"no run of the scale {scale}" if scale else "no run"
+    return DataError(f"{path}: stays as it is, because {results} has {what}; {advice}")
 
 
-def _extend_table(sources: Sources, path: Path) -> pd.DataFrame:
-    """Add the runs here to those that are packed with the scale's figures, and return the table of all."""
-    if not (sources.records or sources.catalogue.begun):
-        _refuse_emptying(sources.table_of_runs, sources)
-    records = [*sources.records, *sources.load_unfinished(sources.plan.runs)]
-    rows = _tabulate(records, sources.plan)
-    whole = dataclasses.replace(sources, plan=Plan(sources.plan.scale.name)) if sources.plan.overrides else sources
-    planned = {**whole.plan.runs, **sources.plan.runs}
-    places = defaultdict(lambda: len(planned), {name: place for place, name in enumerate(planned)})  # others last
-    if tables := _shipped.list_tables(sources.figures, sources.plan.scale):
-        earlier = pd.concat(map(read_runs, tables)).sort_values(
-            "status", key=lambda own: own != UNFINISHED, kind="stable"
-        )
-        earlier = earlier.reset_index().drop_duplicates("run", keep="last")
-        earlier = earlier[~earlier["run"].isin(rows["run"])]
-        readers = [whole.plan.items_of(name) or sources.plan.items_of(name) for name in earlier["run"]]
-        earlier["items"] = [*map(" ".join, readers)]
-        rows = pd.concat([rows, earlier]) if len(earlier) else rows
-        records = [*whole.records, *records]
-    packed = [one for pack in sources.packs for one in archive.read_as_trained(pack, sources.results)]
-    before = {one.run_id: one for one in sorted(packed, key=lambda one: not one.unfinished)}
-    after = sorted((before | {one.run_id: one for one in records}).values(), key=lambda one: places[one.run_id])
+def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool, all_scales: bool) -> None:
+    scale = None if all_scales else sources.plan.scale.name
+    if not (folders := list_folders(sources.results, scale)):
+        raise _explain_no_runs(path, sources.results, scale)
+    try:
+        earlier = read_runs(table) if table.exists() and table.stat().st_size else None
+    except DataError:
+        raise DataError(f"{table} is no table of runs; it stays as it is, so give --out another name") from None
+    records, problems = travel.pack_runs(folders, sources.plan.possible_runs, path, small)
+    _save_table(_tabulate(records, sources.plan), earlier, sources.plan, table)
+    begun = sum(bool(one.unfinished) for one in records)
+    say(f"{path} ({human_bytes(path.stat().st_size)}) has {plural(len(records), 'run')}, {begun} of them unfinished")
+    if others := len(list_folders(sources.results)) - len(folders):
+        say(f"not packed: {plural(others, 'run')} of other scales; to pack all, leave out --scale")
+    if problems:
+        raise DataError(f"{path} has all but this: {'; '.join(problems)}")
+
+
+def _extend_table(sources: Sources, path: Path) -> None:
+    """Add the runs here to those that are packed with the scale's figures. A stale one replaces no result."""
+    plan = sources.plan
+    catalogue = sources.catalogue
+    if not sources.on_disk and (catalogue.list_tables() or list_folders(sources.results)):
+        raise _explain_no_runs(catalogue.table, sources.results, plan.scale.name)
     packs = _shipped.list_packs(path)
-    if len(packs) <= (0 if _shipped.is_shipped(sources.figures, sources.plan.scale) else 1):
-        archive.pack(after, path.with_suffix(".zip"))
-    elif new := [one for one in after if not _is_same(one, before.get(one.run_id))]:  # git would keep every version
+    packed = [
+        one
+        for pack in dict.fromkeys([*catalogue.list_packs(), *packs])
+        for one in archive.read_as_trained(pack, Path())
+    ]
+    before = {one.run_id: one for one in sorted(packed, key=_measure_progress)}
+    here = {
+        name: one
+        for name, one in sources.on_disk.items()
+        if _measure_progress(one) >= _measure_progress(before.get(name, one))
+        and not (name in catalogue.runs and name in catalogue.packed)
+    }
+    here |= {one.run_id: one for one in sources.records}
+    after = before | here
+    ordered = [after[name] for name in dict.fromkeys([*plan.runs, *after]) if name in after]
+    if len(packs) <= (0 if _shipped.is_shipped(sources.figures, plan.scale) else 1):
+        archive.pack(ordered, path.with_suffix(".zip"))
+    elif new := [one for one in ordered if not _is_same(one, before.get(one.run_id))]:  # git would keep every version
         number = int(packs[-1].stem.partition("-")[2] or 1) + 1
         archive.pack(new, path.with_name(f"{path.stem}-{number:03}.zip"))
-    return rows.sort_values("run", key=lambda names: names.map(places), kind="stable")
+    _save_table(_tabulate([*here.values()], plan), _read_earlier(catalogue.list_tables(), plan), plan, path)
+
+
+def _measure_progress(one: Record) -> float:
+    return one.summary["counts"]["gradients"] if one.unfinished else math.inf
+
+
+def _read_earlier(tables: list[Path], plan: Plan) -> pd.DataFrame | None:
+    """Return the last row of each run, a finished one if there is one, with the items that read it today."""
+    if not tables:
+        return None
+    rows = pd.concat(map(read_runs, tables))
+    rows = rows[(rows["status"] != UNFINISHED) | ~rows.index.isin(rows.index[rows["status"] != UNFINISHED])]
+    rows = rows[~rows.index.duplicated(keep="last")]
+    return rows if plan.overrides else rows.assign(items=[" ".join(plan.items_of(name)) for name in rows.index])
 
 
 def _is_same(one: Record, other: Record | None) -> bool:
@@ -178,9 +193,9 @@ def _is_same(one: Record, other: Record | None) -> bool:
 
 
 def restore(sources: Sources, path: Path = SHIPPED) -> str:
-    """Create missing records of the shipped runs, or the runs in another file that `write` has made.
+    """Restore the shipped runs, or those in another file that `write` has made; returns a message with their number.
 
-    Returns a message with their number.
+    Raises `DataError` after restoring the others if a run is being trained here.
     """
     names = [sources.shipped_runs] if path == SHIPPED else [_name_files(path)[1], path.with_suffix(".zip")]
     first = next(filter(Path.is_file, names), names[0])
@@ -189,7 +204,7 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
         raise DataError(f"{first}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
     outcomes: dict[str, str] = {}
     weights = filter(Path.is_file, [_shipped.WEIGHTS / f"{plan.scale.name}.zip"])
-    for pack in reversed([*sources.packs, *weights] if path == SHIPPED else [first]):
+    for pack in reversed([*sources.catalogue.list_packs(), *weights] if path == SHIPPED else [first]):
         outcomes = travel.restore_runs(pack, sources.results) | outcomes
     made = [name for name, outcome in outcomes.items() if outcome in (travel.RESTORED, travel.CONTINUABLE)]
     parts = [f"{plural(len(made), 'run')} of {first} restored in {sources.results}"]
@@ -198,7 +213,16 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     ]
     if others := sum(name not in plan.possible_runs for name in made):
         parts.append(f"tables show {others} of them only with the --scale, --set and --runtime of their training")
+    if travel.BUSY in outcomes.values():
+        raise DataError(f"{'; '.join(parts)}: stop the training, and run the command again")
     return "; ".join(parts)
+
+
+def compare_results(sources: Sources, path: Path, all_scales: bool = False) -> str:
+    """Compare all runs in the results with a table, see `compare`."""
+    scale = None if all_scales else sources.plan.scale.name
+    records = [*load_latest(sources.results, scale, sources.plan.possible_runs).values()]
+    return compare(_sort_rows(_tabulate(records, sources.plan), sources.plan), path, records)
 
 
 def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> str:
@@ -206,25 +230,39 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
 
     `same` means bit-identical, `agrees` within the spread over seeds or diverged both times, and `differs` beyond the
     spread, diverged only once, or not identical although machine and versions are the same. `undecided` means that the
-    table has too few completed seeds for a spread, or no final values of the run. Raises `DataError` if the table
-    contains none of the runs.
+    table has too few completed seeds for a spread, or no final values of the run. The other runs get a line with
+    the reason. Raises `DataError` if none can be compared.
 
     `records` are those of the runs. A record of release 0.1.0 is also found in a table of that release, where its run
     has another id.
     """
     known = read_runs(_name_files(path)[0]).rename(index={one.folder.name: one.run_id for one in records})
-    known = known[known["status"] != UNFINISHED]
-    now = runs[runs["run"].isin(known.index)].set_index("run")
+    finished = known[known["status"] != UNFINISHED]
+    reasons = {name: "unfinished there" if name in known.index else "not in the table" for name in runs["run"]}
+    reasons = {name: reason for name, reason in reasons.items() if name not in finished.index}
+    reasons |= dict.fromkeys(runs.loc[runs["status"] == UNFINISHED, "run"], "unfinished here")
+    now = runs[~runs["run"].isin(reasons)].set_index("run")
     if now.empty:
-        raise DataError(f"{path}: none of the runs here is in it; to train one: unlocked train --runs ID --results DIR")
+        raise DataError(
+            f"{path}: none of the finished runs is in it; to train one: unlocked train --runs ID --results DIR"
+        )
     level = ERROR / (len(now) * len(METRICS))
-    found = {name: compare_run(row, known, level) for name, row in now.iterrows()}
+    found = {name: compare_run(row, finished, level) for name, row in now.iterrows()}
     lines = [describe_machines("there", known.loc[now.index]), describe_machines("here", now)]
-    lines += [f"{name}: {word}{more}" for name, (word, more) in found.items()]
+    notes = {one.run_id: " (its record here is from other code than today's)" for one in records if _is_stale(one)}
+    lines += [f"{name}: {word}{more}{notes.get(name, '')}" for name, (word, more) in found.items()]
+    lines += [f"{name}: not compared, as it is {reason}" for name, reason in reasons.items()]
+    if absent := len(known.index.difference(runs["run"])):
+        lines.append(f"not here: {plural(absent, 'run')} of the table")
     lines += accuracy_changes(now, known.loc[now.index])
     counts = Counter(word for word, _ in found.values())
     each = ", ".join(f"{counts[word]} {word}" for word in ("same", "agrees", "differs", "undecided"))
-    return "\n".join([*lines, f"{plural(len(now), 'run')} compared: {each}"])
+    rest = f"; {len(reasons)} not compared" if reasons else ""
+    return "\n".join([*lines, f"{plural(len(now), 'run')} compared: {each}{rest}"])
+
+
+def _is_stale(one: Record) -> bool:
+    return not isinstance(one.run, UnsupportedRun) and not integrity.has_same_code(one.summary["provenance"], one.run)
 
 
 def accuracy_changes(now: pd.DataFrame, then: pd.DataFrame) -> list[str]:

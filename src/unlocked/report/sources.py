@@ -1,7 +1,8 @@
 """Finds what all reports are made from: a scale's plan, its run records, and the figures and tables that were built.
 
 Figures and tables are described by their `<id>.json` files. Runs without a record are taken from the table of runs,
-which was shipped or written earlier (`<figures>/<scale>/runs.csv`). If a run is in both, its record is used.
+which was shipped or written earlier (`<figures>/<scale>/runs.csv`). If a run is in both, its record is used,
+unless that is stale.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import hashlib
 import io
 import json
 import shlex
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -19,6 +20,8 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils import csv_reader, paths
+from unlocked._utils.console import say
+from unlocked._utils.units import plural
 from unlocked.errors import DataError, named
 from unlocked.items._copies import find_other_copies, name_copies
 from unlocked.items.context import facts
@@ -30,7 +33,7 @@ from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.settings import flatten
-from unlocked.store import archive, integrity, migrations, record
+from unlocked.store import archive, migrations, record
 from unlocked.store.catalogue import Catalogue
 from unlocked.vision.data import DATASETS
 
@@ -114,10 +117,8 @@ def origin(path: Path) -> str:
 def read_stored_runs(path: Path) -> pd.DataFrame:
     """Read a table of runs into the format of `Frames.runs`, with two more columns: `items` and `origin`.
 
-    `items` lists the names of the figures and tables that use the run. Without a file, the result is empty.
+    `items` lists the names of the figures and tables that use the run.
     """
-    if not path.is_file():
-        return pd.DataFrame()
     rows = read_runs(path).rename(columns=RENAMED)
     names = rows["data.name"].replace("none", None)
     return rows.assign(
@@ -138,15 +139,11 @@ def summary_of(name: str, row: dict[str, Any]) -> dict[str, Any]:
     return {"run_id": name, "status": row["status"], "metrics": metrics, "provenance": {"commit": commit}}
 
 
-def load_existing_records(names: Iterable[str], plan: Plan, results: Path) -> list[record.Record]:
-    """Load the records of the runs with these ids. Runs without a readable record are left out."""
-    return list(record.load_readable(integrity.folder_of(results, plan.possible_runs[name]) for name in names))
-
-
-def _is_edited(one: record.Record) -> bool:
-    """Return whether a record is from another version of a user's method."""
-    is_checked = bool(one.run.list_plugins()) and one.run.runtime.reuse == "same_code"
-    return is_checked and not integrity.has_same_code(one.summary["provenance"], one.run)
+def plan_nothing(scale: str, runtime: Mapping[str, Any]) -> Plan:
+    """Return an empty plan for a scale that only run files name."""
+    plan = Plan("quick", runtime=runtime, only=[])
+    plan.scale = replace(plan.scale, head=replace(plan.scale.head, name=scale))
+    return plan
 
 
 @dataclass(frozen=True)
@@ -178,8 +175,20 @@ class Sources:
         return own / path if is_newer else usual
 
     @cached_property
-    def records(self) -> list[record.Record]:  # finished runs, in the order of the plan
-        return load_existing_records(self._drop_superseded(self.plan.runs), self.plan, self.results)
+    def records(self) -> list[record.Record]:  # finished runs that are not stale, in the order of the plan
+        return self._load_recorded(self.plan.runs)
+
+    def _load_recorded(self, names: Collection[str]) -> list[record.Record]:
+        shown = [*filter(self.catalogue.shows_record, names)]
+        if stale := self.catalogue.recorded.intersection(names).difference(shown, self.catalogue.unfinished):
+            advice = "train again, or add reuse=same_config for those of other code"
+            say(f"left out, as damaged or from other code or images: {plural(len(stale), 'record')}; {advice}")
+        return list(record.load_readable(map(self.catalogue.folder, shown)))
+
+    @cached_property
+    def on_disk(self) -> dict[str, record.Record]:
+        """The latest state of each of the scale's runs in the results, also of stale and unplanned ones."""
+        return record.load_latest(self.results, self.plan.scale.name, self.plan.possible_runs, self.records)
 
     def _drop_superseded(self, names: Iterable[str]) -> list[str]:
         return [name for name in names if not self.catalogue.is_superseded(name)]
@@ -202,19 +211,13 @@ class Sources:
                 )
         return found
 
-    @property
-    def packs(self) -> list[Path]:
-        """The files with the records of the tables of runs, see `store.archive`. The later one counts."""
-        tables = dict.fromkeys([*_shipped.list_tables(self.figures, self.plan.scale), self.table_of_runs])
-        return [path for table in tables for path in _shipped.list_packs(table)]
-
     def _read_packs(self, wanted: Mapping[str, Run]) -> list[record.Record]:
-        return [one for path in self.packs for one in archive.read_records(path, self.results, wanted)]
+        return [one for path in self.catalogue.list_packs() for one in archive.read_records(path, self.results, wanted)]
 
     def _load_packed(self, wanted: Mapping[str, Run]) -> dict[str, record.Record]:
         """Return those of the runs that were packed as finished ones."""
         wanted = {name: wanted[name] for name in self._drop_superseded(wanted)}
-        return {one.run_id: one for one in self._read_packs(wanted) if not (one.unfinished or _is_edited(one))}
+        return {one.run_id: one for one in self._read_packs(wanted) if not one.unfinished}
 
     @cached_property
     def frames(self) -> Frames:
@@ -234,7 +237,7 @@ class Sources:
     @cached_property
     def shipped_table(self) -> pd.DataFrame:
         """The finished runs in the tables of runs, in the format of `read_stored_runs`."""
-        if not (tables := _shipped.list_tables(self.figures, self.plan.scale)):
+        if not (tables := self.catalogue.list_tables()):
             return pd.DataFrame()
         rows = pd.concat(map(read_stored_runs, tables))
         rows = rows[(rows["status"] != UNFINISHED) & rows.index.isin(self._drop_superseded(rows.index))]
@@ -248,8 +251,7 @@ class Sources:
 
     def load_records(self, names: Sequence[str]) -> list[record.Record]:
         """Return those of the runs, in their order, that are recorded here or were shipped with their histories."""
-        names = self._drop_superseded(names)
-        found = {one.run_id: one for one in load_existing_records(names, self.plan, self.results)}
+        found = {one.run_id: one for one in self._load_recorded(names)}
         missing = {name: self.plan.possible_runs[name] for name in names if name not in found}
         found |= self._load_packed(missing)
         return [found[name] for name in names if name in found]
@@ -303,7 +305,7 @@ class Sources:
 
     @property
     def shipped_runs(self) -> Path:
-        """Path of the first of the `packs` beside the table of runs."""
+        """Path of the first of the packs beside the table of runs."""
         return self.table_of_runs.with_suffix(".zip")
 
     @cached_property
@@ -320,17 +322,21 @@ class Sources:
         """
         scale = self.plan.scale.name
         found = archive.read_records(
-            self.found(f"retrained/{scale}.zip"), self.results, self.planned_but(self.finished)
+            self.found(f"retrained/{scale}.zip"),
+            self.results,
+            self.planned_but([*self.finished, *self.on_disk.values()]),
         )
         return {one.run_id: replace(one, folder=self.results / scale / "retrained" / one.run_id) for one in found}
 
     @cached_property
     def mirrored(self) -> dict[str, record.Record]:
-        """All runs that W&B shows, by id: finished, retrained and unfinished ones, and the rest of the table of runs.
+        """All runs that W&B shows, by id: all in the results, packed and retrained ones, the rest of the table of runs.
 
         The last have an empty history, and a summary with only status, final values and commit.
         """
-        known = {one.run_id: one for one in (*self.finished, *self.load_unfinished(self.plan.runs))} | self.retrained
+        packed = self._load_packed(self.planned_but(self.on_disk.values()))
+        unfinished = {one.run_id: one for one in self.load_unfinished(self.plan.runs)}
+        known = self.retrained | self.on_disk | packed | unfinished
         rest = self.planned_but(known.values())
         folder = self.results / self.plan.scale.name / "final_values"
         empty = pd.DataFrame(columns=list(record.HISTORY))

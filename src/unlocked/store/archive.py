@@ -2,7 +2,7 @@
 
 The file `runs.zip`, next to `runs.csv`, contains `runs.jsonl` (settings and summary, one run per line) and
 `histories.parquet` (the histories of all runs). This is enough to draw every figure again. Runs that are shipped later
-are in `runs-002.zip` and so on, where they replace earlier versions of themselves.
+are in `runs-002.zip` and so on, where they replace earlier versions of themselves. So does a later line of a file.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import inspect
 import io
 import json
 import zipfile
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,23 +21,16 @@ from pyarrow import parquet
 
 from unlocked._utils.atomic import atomically
 from unlocked.errors import DataError, named
-from unlocked.papers.run import Run, Runtime
-from unlocked.store import integrity, record
+from unlocked.papers.run import Run
+from unlocked.store import integrity
 from unlocked.store.integrity import unseal_summary
-from unlocked.store.migrations import build_recorded_run
+from unlocked.store.migrations import build_recorded_run, drop_personal
 from unlocked.store.record import HISTORY, Record
 from unlocked.vision.data import DATASETS
 
 FORMAT = 2  # version of the file format, in the first line of `runs.jsonl`; since 2, runs can be unfinished
 SETTINGS = "runs.jsonl"
 HISTORIES = "histories.parquet"
-PERSONAL = ("data_root", "wandb_entity", "wandb_project", "until")  # runtime settings that would be wrong for others
-
-
-def portable_settings(run: Run) -> dict[str, Any]:
-    """Return a run's settings, with the defaults instead of its `PERSONAL` ones."""
-    settings = run.settings()
-    return settings | {"runtime": settings["runtime"] | {name: getattr(Runtime, name) for name in PERSONAL}}
 
 
 def portable_summary(summary: dict[str, Any]) -> dict[str, Any]:
@@ -63,14 +56,20 @@ def compress_histories(table: pd.DataFrame) -> bytes:
     return bytes(table.to_parquet(index=False, compression="zstd", compression_level=19, **pages))
 
 
-def pack(records: Iterable[Record], path: Path) -> Path:
+def list_keys(ids: Sequence[str]) -> list[str]:
+    """Return the name by which each line finds its history and files: the id, with a number for earlier versions."""
+    last = {name: place for place, name in enumerate(ids)}
+    return [name if last[name] == place else f"{name}.{place}" for place, name in enumerate(ids)]
+
+
+def pack(records: Sequence[Record], path: Path) -> Path:
     """Write records into one file, which names no folder of this machine, and return its path."""
     lines = [json.dumps({"format": FORMAT})]
     histories = []
-    for one in records:
-        line = {"settings": portable_settings(one.run), "summary": portable_summary(one.summary)}
+    for one, key in zip(records, list_keys([one.run_id for one in records]), strict=True):
+        line = {"settings": drop_personal(one.run.settings()), "summary": portable_summary(one.summary)}
         lines.append(json.dumps(line, sort_keys=True))
-        histories.append(one.history.assign(run=one.run_id))
+        histories.append(one.history.assign(run=key))
     table = pd.concat(histories) if histories else pd.DataFrame(columns=[*HISTORY, "run"])
     packed = compress_histories(table.astype({"run": "category", "metric": "category"}))
 
@@ -84,8 +83,8 @@ def pack(records: Iterable[Record], path: Path) -> Path:
 
 
 @functools.lru_cache(maxsize=64)
-def _unpack(path: Path, *_checksums: int) -> tuple[dict[str, str], pd.DataFrame, Mapping[Any, Any]]:
-    """Return each run's line of JSON by id, the histories of all runs, and each run's rows in them.
+def _unpack(path: Path, *_checksums: int) -> tuple[list[tuple[str, str, Any]], pd.DataFrame]:
+    """Return each run's id, line of JSON and rows in the histories, and the histories of all runs.
 
     Cached, because every table and figure of a scale reads the same file.
     """
@@ -94,8 +93,10 @@ def _unpack(path: Path, *_checksums: int) -> tuple[dict[str, str], pd.DataFrame,
         if (version := json.loads(head)["format"]) > FORMAT:
             raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
         table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
-    by_id = {json.loads(line)["summary"]["run_id"]: line for line in lines}
-    return by_id, table.drop(columns="run").astype(HISTORY), table.groupby("run", observed=True).indices
+    ids = [json.loads(line)["summary"]["run_id"] for line in lines]
+    indices = table.groupby("run", observed=True).indices
+    rows = [indices.get(key, []) for key in list_keys(ids)]
+    return [*zip(ids, lines, rows, strict=True)], table.drop(columns="run").astype(HISTORY)
 
 
 def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
@@ -105,12 +106,12 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
     """
     try:
         with zipfile.ZipFile(path) as archive:
-            lines, histories, rows = _unpack(path.absolute(), *(entry.CRC for entry in archive.infolist()))
+            runs, histories = _unpack(path.absolute(), *(entry.CRC for entry in archive.infolist()))
     except Exception as error:  # a damaged file can raise anything
         raise DataError(f"{path}: cannot be read ({named(error)})") from None
-    for name, line in lines.items():
+    for name, line, rows in runs:
         if only is None or name in only:
-            yield json.loads(line), histories.take(rows.get(name, []))
+            yield json.loads(line), histories.take(rows)
 
 
 def list_ids(path: Path) -> set[str]:
@@ -132,18 +133,5 @@ def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterat
 def read_as_trained(path: Path, results: Path, only: Container[str] | None = None) -> Iterator[Record]:
     """Yield the records in a file, with the device and threads of their training instead of the plan's."""
     for line, history in read(path, only):
-        run = build_recorded_run(line["settings"], line["summary"], path)
+        run = build_recorded_run(drop_personal(line["settings"]), line["summary"], path)
         yield Record(integrity.folder_of(results, run), run, history, unseal_summary(line["summary"]))
-
-
-def restore_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> list[str]:
-    """Restore the finished `wanted` runs that are in the file but not in `results`. Returns their ids."""
-    missing = {
-        name: folder for name, run in wanted.items() if not (folder := integrity.folder_of(results, run)).exists()
-    }
-    if not missing or not path.is_file():
-        return []
-    finished = [one for one in read_as_trained(path, results, missing) if not one.unfinished]
-    for one in finished:
-        record.write(missing[one.run_id], one.run, one.history, one.summary)
-    return [one.run_id for one in finished]

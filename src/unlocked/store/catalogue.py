@@ -3,23 +3,42 @@
 from __future__ import annotations
 
 import functools
+import glob
 import os
-from collections.abc import Collection, Iterator
+import re
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from unlocked._utils import paths
+from unlocked._utils import csv_reader, paths
 from unlocked.errors import SettingError
+from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
 from unlocked.planning.config import read_yaml
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.plugin_code import UNREADABLE
-from unlocked.store import checkpoints, integrity, migrations, provenance
+from unlocked.store import checkpoints, images, integrity, migrations, provenance
 
 STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
+RUN_ID = re.compile(r"(?!damaged-).+-[0-9a-f]{8}")
+_RECORD = "*[0-9a-f]/summary.json"
+_CHECKPOINT = "*/checkpoint-*.pt"
+_ANY_WORK = ("*/summary.json", "*[0-9a-f]/history.parquet", _CHECKPOINT)
+
+
+def list_folders(results: Path, scale: str | None = None, holding: Collection[str] = _ANY_WORK) -> list[Path]:
+    """Return the record's folder of every run that has a record or a checkpoint, intact or not. Needs no plan."""
+    patterns = [f"{glob.escape(scale) if scale else '*'}/{paper}/{file}" for paper in PAPERS for file in holding]
+    places = (os.path.dirname(path) for pattern in patterns for path in glob.glob(pattern, root_dir=results))
+    names = {place.removesuffix(checkpoints.PARTIAL).removesuffix(checkpoints.KEPT) for place in places}
+    return [results / name for name in sorted(names) if RUN_ID.fullmatch(os.path.basename(name))]
+
+
+def find_folder(results: Path, run_id: str) -> Path | None:
+    return next((folder for folder in list_folders(results) if folder.name == run_id), None)
 
 
 def was_shipped(item: Item, scale: str, figures: Path = paths.FIGURES) -> bool:
@@ -49,25 +68,43 @@ class Catalogue:
     def __init__(self, plan: Plan, results: Path, figures: Path = Path(os.devnull)) -> None:
         self.runs = plan.possible_runs
         self.results = results
-        summaries = (results / plan.scale.name).glob("*/*/summary.json")
-        self.recorded = {path.parent.name for path in summaries} & self.runs.keys()  # whether valid or not
+        scale = plan.scale.name
+        self.recorded = {path.name for path in list_folders(results, scale, [_RECORD])} & self.runs.keys()  # or stale
+        self.begun = {path.name for path in list_folders(results, scale, [_CHECKPOINT])} & self.runs.keys()
         self.table = _shipped.find_table(figures, plan.scale)
-        files = (results / plan.scale.name).glob("*/*/checkpoint-*.pt")
-        self.begun = {path.parent.stem for path in files} & self.runs.keys()
-        self.packed: dict[str, float] = {}  # finished runs, with their seconds
+        self.list_tables = functools.partial(_shipped.list_tables, figures, plan.scale)
+        self.packed: dict[str, float] = {}  # finished runs that can be shown, with their seconds on a CPU or 0
         self._listed: dict[str, Entry] = {}  # what the tables say
-        for table in _shipped.list_tables(figures, plan.scale):
-            self._read_table(table)
+        shipped = _shipped.read_seconds(_shipped.find_table(Path(os.devnull), plan.scale))
+        for table in self.list_tables():
+            for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients")):
+                self._add_row(row, table, row["run"] in shipped)
         self.list_saved = functools.cache(lambda name: checkpoints.list_saved(self.folder(name)))
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), self.runs[name]))
         self._slowness = functools.cache(self._measure_slowness)
 
-    def _read_table(self, table: Path) -> None:
-        self.packed |= _shipped.read_seconds(table)
-        self._listed |= dict.fromkeys(_shipped.read_seconds(table), Entry("finished", table))
-        for name, gradients in _shipped.read_unfinished(table).items():
-            if name not in self.packed and gradients >= self._listed.get(name, Entry("missing")).gradients:
-                self._listed[name] = Entry("unfinished", table, gradients)
+    def list_packs(self) -> list[Path]:
+        """Return the files with the records of the tables of runs, see `archive`. The later one counts."""
+        return [
+            path for table in dict.fromkeys([*self.list_tables(), self.table]) for path in _shipped.list_packs(table)
+        ]
+
+    def _add_row(self, row: Mapping[str, str], table: Path, is_shipped: bool) -> None:
+        """Note a run in a table. A user's own counts only for the code that made it, a shipped one for any."""
+        name = row["run"]
+        run = self.runs.get(name)
+        code = row["code"] if re.match(r"r\d", row.get("code", "")) else "r0"  # a table cannot tell a fingerprint's age
+        is_stale = run is not None and run.runtime.reuse == "same_code" and code != run.code
+        has_own_images = run is not None and images.are_own(run)  # only its record tells whether they have changed
+        if has_own_images or (is_stale and not (is_shipped and "-" not in code)):
+            self.packed.pop(name, None)
+            self._listed[name] = Entry("stale", table)
+        elif row.get("status") != _shipped.UNFINISHED:
+            self.packed[name] = float(row["seconds"] or 0) if row.get("device", "cpu") == "cpu" else 0.0
+            self._listed[name] = Entry("finished", table)
+        elif name not in self.packed:
+            listed = Entry("unfinished", table, int(float(row["gradients"])))
+            self._listed[name] = max(listed, self._listed.get(name, listed), key=lambda entry: entry.gradients)
 
     def look_up(self, name: str) -> Entry:
         """Return the best that there is of a run. A record here comes before a packed one, even if it is stale."""
@@ -76,8 +113,6 @@ class Catalogue:
         listed = (
             Entry("stale", self.folder(name)) if name in self.recorded else self._listed.get(name, Entry("missing"))
         )
-        if listed.state == "finished" and self.runs[name].list_plugins():  # a user's code may have changed since
-            listed = Entry("stale", listed.place)
         saved = self.find_checkpoint(name)
         if saved and listed.state != "finished" and saved.gradients >= listed.gradients:
             return Entry("unfinished", saved.path, saved.gradients)
@@ -85,16 +120,15 @@ class Catalogue:
             return Entry("stale", self.folder(name))
         return listed
 
+    def shows_record(self, name: str) -> bool:
+        """Return whether tables and figures use a run's record here. They use none that is stale."""
+        if name in self.recorded and UNREADABLE in self.runs[name].code:  # never valid, and trained at every call
+            return not Path(f"{self.folder(name)}{checkpoints.PARTIAL}").exists()
+        return self.is_valid(name)
+
     def is_superseded(self, name: str) -> bool:
-        """Return whether a run's stored result must not be shown: it is trained anew, or its plugin was edited."""
-        if name in self.unfinished:
-            return True
-        run = self.runs.get(name)
-        if run is None or name not in self.recorded or not run.list_plugins():
-            return False
-        if UNREADABLE in run.code:  # never valid, and trained at every call
-            return Path(f"{self.folder(name)}{checkpoints.PARTIAL}").exists()
-        return not self.is_valid(name)
+        """Return whether a run's packed result must not be shown: it is stale, or the run is being trained anew."""
+        return name in self.unfinished or (name in self._listed and name not in self.packed)
 
     def find_checkpoint(self, name: str) -> checkpoints.Saved | None:
         """Return the checkpoint from which a run would go on here."""
@@ -129,7 +163,7 @@ class Catalogue:
 
     def list_drawable(self, item: Item) -> set[str]:
         """Return the runs from which an item can be drawn. If it was not packed with them, they may lack histories."""
-        return self.recorded.union(
+        return set(filter(self.shows_record, self.recorded)).union(
             self.unfinished if item.config.over_time else (),
             self.packed if was_shipped(item, self.table.parent.name, self.table.parents[1]) else (),
         )

@@ -1,6 +1,8 @@
 """Unfinished runs on disk: where their checkpoints are, and how far each has come.
 
-A run trains in `<run_id>.partial/`. Checkpoints that it cannot use wait in `<run_id>.kept/`, where nothing is deleted.
+A run trains in `<run_id>.partial/`, which has its two latest checkpoints, because a drive may get only a part of the
+last. Checkpoints that it cannot use wait in `<run_id>.kept/`, where nothing is deleted.
+
 Beside each `checkpoint-<digest>.pt`, `progress-<digest>.jsonl` repeats the part of it that plans and reports read, so
 that they need no torch: settings and summary in the first line, the history in the second.
 """
@@ -9,6 +11,8 @@ from __future__ import annotations
 
 import json
 import math
+import os
+import zipfile
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -59,15 +63,19 @@ def checkpoint_name(path: Path) -> str:
     return f"checkpoint-{integrity.hash_file(path)[:32]}.pt"
 
 
+def is_intact(checkpoint: Path) -> bool:
+    return zipfile.is_zipfile(checkpoint) and checkpoint.name == checkpoint_name(checkpoint)
+
+
 def list_checkpoints(folder: Path) -> list[Path]:
     """Return all checkpoints of the run whose record belongs in `folder`."""
     return [path for ending in (PARTIAL, KEPT) for path in sorted(Path(f"{folder}{ending}").glob("checkpoint-*.pt"))]
 
 
 def list_saved(folder: Path) -> list[Saved]:
-    """Return those checkpoints of a run that can be read, the best first."""
+    """Return those checkpoints of a run that can be read and are not cut off, the best first."""
     found = []
-    for path in list_checkpoints(folder):
+    for path in filter(zipfile.is_zipfile, list_checkpoints(folder)):
         with suppress(Exception):  # a damaged file can raise anything, and the training will name it
             found.append(Saved(path, **_read_progress(path, line=0)))
     return sorted(found, key=lambda saved: saved.rank, reverse=True)
@@ -109,6 +117,26 @@ def move_checkpoint(checkpoint: Path, ending: str) -> Path:
         for path in filter(Path.exists, (checkpoint, locate_progress(checkpoint))):
             path.replace(folder / path.name)
     return folder / checkpoint.name
+
+
+def keep_others_apart(folder: Path, run: Run, summary: Mapping[str, Any]) -> None:
+    """Move those checkpoints of a run out of its training's way that have another origin than this summary."""
+    for saved in list_saved(folder):
+        if integrity.name_origin(saved.summary, run) != integrity.name_origin(summary, run):
+            move_checkpoint(saved.path, KEPT)
+
+
+def discard_checkpoints(working: Path, but: Path | None = None) -> None:
+    """Delete the checkpoints in a partial folder.
+
+    They are emptied first, because a Google Drive keeps deleted files in its bin, where they count as used space.
+    """
+    spared = (but, locate_progress(but)) if but else ()
+    for path in (*working.glob("checkpoint*"), *working.glob("progress-*")):
+        if path not in spared:
+            if path.is_file() and not path.is_symlink() and path.stat().st_nlink == 1:  # else a backup shares it
+                os.truncate(path, 0)
+            path.unlink()
 
 
 def explain_unused(saved: Saved, run: Run, other_images: bool = False) -> str:

@@ -8,14 +8,13 @@ at every start of the workflow, so it must not import torch or pandas.
 from __future__ import annotations
 
 import errno
-import fcntl
 import hashlib
 import itertools
 import json
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 from unlocked._utils.console import say
 from unlocked.errors import StorageError, named
@@ -87,6 +86,11 @@ def has_same_code(provenance: Mapping[str, Any], run: Run) -> bool:
     return migrations.upgrade_code(provenance, run) == run.code
 
 
+def name_origin(summary: Mapping[str, Any], run: Run) -> tuple[str, str]:
+    """Return the code and the images of a record or checkpoint. Only those of one origin can replace each other."""
+    return migrations.upgrade_code(summary["provenance"], run), summary["provenance"]["data"]["checksum"]
+
+
 def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
     """Return whether a run has a complete, intact record that was made with the same settings, code and images.
 
@@ -117,8 +121,12 @@ def is_valid(folder: Path, run: Run) -> bool:
 
 def override_validity(folder: Path, code: str) -> None:
     """Accept a record as if this code had made it. An empty `code` rejects the record: the run is trained again."""
-    if (folder / "summary.json").is_file():
+    if (folder / "history.parquet").is_file():
         (folder / COUNTS_FOR).write_text(code)
+
+
+def is_rejected(folder: Path) -> bool:
+    return (folder / COUNTS_FOR).is_file() and not (folder / COUNTS_FOR).read_text()
 
 
 def set_aside(path: Path, why: str) -> None:
@@ -126,7 +134,7 @@ def set_aside(path: Path, why: str) -> None:
     names = (f"damaged-{path.name}" + f".{k}" * (k > 1) for k in itertools.count(1))
     kept = next(place for name in names if not (place := path.with_name(name)).exists())
     path.rename(kept)
-    say(f"{path} is damaged ({why}) and was moved to {kept.name}; the run continues without it")
+    say(f"{path} is damaged ({why}) and was moved to {kept.name}")
 
 
 def flush(*paths: Path) -> None:
@@ -140,21 +148,6 @@ def flush(*paths: Path) -> None:
                 raise
         finally:
             os.close(descriptor)
-
-
-def try_lock(file: IO[Any]) -> bool | None:
-    """Try to lock an open file (`flock`) without waiting.
-
-    Returns True if this process now has the lock, False if another process has it, and None if the file system does not
-    support locks.
-    """
-    try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    except OSError:
-        return None
-    return True
 
 
 def refuse_impossible(folder: Path) -> None:

@@ -36,7 +36,7 @@ _CHANGED_SINCE_FILE_FINGERPRINTS = {
 
 @dataclass(frozen=True)
 class UnsupportedRun(Run):
-    """A run of an earlier release that this version cannot train. Its settings are kept as they were stored."""
+    """A recorded run that cannot be trained, because a setting is gone or its plugin is not loaded."""
 
     paper: ClassVar[str] = "ended"
     stored: dict[str, Any] = setting(None, "settings as stored in its file", empty=dict)
@@ -44,36 +44,32 @@ class UnsupportedRun(Run):
     def slug(self) -> str:
         return "ended"
 
-    def identity(self) -> dict[str, Any]:
-        return {key: value for key, value in self.stored.items() if key != "runtime"}
-
-
-def build_recorded_run(settings: Mapping[str, Any], summary: Mapping[str, Any], where: Path) -> Run:
-    """Return the run of stored settings. If it needs a plugin that is not loaded, it only holds these settings."""
-    try:
-        return config.build_stored_run(settings, {}, where)[0]
-    except RemovedSettingError:
-        return UnsupportedRun(settings["scale"], settings["seed"], stored=dict(settings))
-    except SettingError:
-        if "plugins" not in summary["provenance"]:
-            raise
-    runtime = Runtime(**{key: settings["runtime"][key] for key in ("device", "threads")})
-    run = _PluginRun(settings["scale"], settings["seed"], runtime=runtime, stored=check_format(settings, where))
-    vars(run).update(paper=settings["paper"], id=summary["run_id"], hash=summary["config_hash"])
-    return run
-
-
-@dataclass(frozen=True)
-class _PluginRun(UnsupportedRun):
-    """A recorded run whose plugin is not loaded."""
-
     def settings(self) -> dict[str, Any]:
         return self.stored | {"seed": self.seed}
 
     @functools.cached_property
     def hash(self) -> str:
         """For a copy with another seed, by which the seeds of an experiment are grouped."""
-        return hashlib.sha256(json.dumps(self.identity() | {"seed": self.seed}, sort_keys=True).encode()).hexdigest()
+        return hashlib.sha256(json.dumps(self.identity(), sort_keys=True).encode()).hexdigest()
+
+
+def build_recorded_run(settings: Mapping[str, Any], summary: Mapping[str, Any], where: Path) -> Run:
+    """Return the run of stored settings, or an `UnsupportedRun` with them and the id of the summary."""
+    try:
+        return config.build_stored_run(settings, {}, where)[0]
+    except SettingError as error:
+        if not isinstance(error, RemovedSettingError) and "plugins" not in summary["provenance"]:
+            raise
+    runtime = Runtime(**{key: settings["runtime"][key] for key in ("device", "threads")})
+    run = UnsupportedRun(settings["scale"], settings["seed"], runtime=runtime, stored=check_format(settings, where))
+    vars(run).update(paper=settings["paper"], id=summary["run_id"], hash=summary["config_hash"])
+    return run
+
+
+def drop_personal(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a run's settings with the defaults for its user's folders, accounts and limits."""
+    defaults = {name: value for name, value in vars(Runtime()).items() if name not in ("device", "threads")}
+    return {**settings, "runtime": settings["runtime"] | defaults}
 
 
 def resolve_record_folder(folder: Path) -> Path:
@@ -124,17 +120,7 @@ def upgrade_summary(stored: dict[str, Any], run: Run | None) -> dict[str, Any]:
     if run is None or "digest" in stored:
         return stored
     metrics = {METRICS.get(name, name): value for name, value in stored["metrics"].items()}
-    own = {} if isinstance(run, UnsupportedRun) else {"run_id": run.id, "config_hash": run.hash}
-    return stored | own | {"metrics": metrics}
-
-
-def read_run(folder: Path) -> Run:
-    """Return the run of a record.
-
-    If this version no longer supports such runs, the result is an `UnsupportedRun` with the stored settings.
-    """
-    summary = read_stored_summary(folder) if (folder / "summary.json").is_file() else {"provenance": {}}
-    return build_recorded_run(config.read_yaml(folder / "config.yaml"), summary, folder)
+    return stored | {"run_id": run.id, "config_hash": run.hash, "metrics": metrics}
 
 
 def read_summary(folder: Path) -> dict[str, Any]:
@@ -147,10 +133,11 @@ def read_record(folder: Path) -> tuple[Run, pd.DataFrame, dict[str, Any]]:
     """Return run, history and summary of the record in a folder, in today's format."""
     import pandas as pd
 
-    run = read_run(folder)
+    summary = read_stored_summary(folder)
+    run = build_recorded_run(config.read_yaml(folder / "config.yaml"), summary, folder)
     history = pd.read_parquet(folder / "history.parquet")
     history["metric"] = history["metric"].replace(METRICS)
-    return run, history, upgrade_summary(read_stored_summary(folder), run)
+    return run, history, upgrade_summary(summary, run)
 
 
 def upgrade_code(provenance: Mapping[str, Any], run: Run) -> str:

@@ -9,10 +9,8 @@ from __future__ import annotations
 
 import json
 import math
-import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -32,6 +30,7 @@ from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError
 from unlocked.settings import flatten
 from unlocked.store import checkpoints, integrity, migrations
+from unlocked.store.catalogue import RUN_ID, list_folders
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 HISTORY = {
@@ -144,12 +143,9 @@ def partial_folder(folder: Path) -> Path:
     return folder.with_name(folder.name + checkpoints.PARTIAL)
 
 
-def summary_backup_path(folder: Path) -> Path:
-    """Return the path of the backup of a run's summary, next to the run's lock file.
-
-    The summary in the record is an output file of Snakemake, which may delete or replace it.
-    """
-    return folder.parent / "locks" / f"{folder.name}.json"
+def _locate_summary_copy(folder: Path) -> Path:
+    """The summary is an output file of Snakemake, which deletes it if the job is killed after the training."""
+    return folder.parent / "locks" / f"{folder.name.removesuffix(checkpoints.PARTIAL)}.json"
 
 
 def write(folder: Path, run: Run, history: pd.DataFrame, summary: dict[str, Any]) -> None:
@@ -164,46 +160,40 @@ def write(folder: Path, run: Run, history: pd.DataFrame, summary: dict[str, Any]
     settings = {"format": FORMAT} | run.settings()
     (working / "config.yaml").write_text(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     history.astype(HISTORY).to_parquet(working / "history.parquet", index=False)
-    summary = integrity.seal_summary(summary, working)
-    (working / "summary.json.new").write_text(json.dumps(summary, indent=1, sort_keys=True) + "\n")
-    if summary_backup_path(folder).parent.is_dir():
-        shutil.copyfile(working / "summary.json.new", summary_backup_path(folder))
-    integrity.flush(*(working / name for name in (*integrity.FILES, "summary.json.new")))
-    (working / "summary.json.new").replace(working / "summary.json")
-    integrity.flush(working)
+    write_summary(working, summary)
     finish_replacing(folder)
 
 
-def has_lost_its_summary(folder: Path) -> bool:
-    """Return whether a record's summary is missing, or is intact but belongs to other files than the record's."""
-    if not (folder / "summary.json").exists():
-        return True
-    with suppress(ValueError):
-        summary = migrations.read_stored_summary(folder)
-        return summary.get("digest") == integrity.hash_summary(summary) and integrity.find_damage(folder) is not None
-    return False
+def write_summary(folder: Path, summary: dict[str, Any]) -> None:
+    """Write a summary with the digests of the files that are now in a record's folder."""
+    new = folder / "summary.json.new"
+    new.write_text(json.dumps(integrity.seal_summary(summary, folder), indent=1, sort_keys=True) + "\n")
+    integrity.flush(*(folder / name for name in integrity.FILES), new)
+    if _locate_summary_copy(folder).parent.is_dir():
+        shutil.copyfile(new, _locate_summary_copy(folder))
+    new.replace(folder / "summary.json")
+    integrity.flush(folder)
 
 
 def finish_replacing(folder: Path) -> None:
     """Move a complete record from its partial folder to its final place. The caller must hold the run's lock.
 
-    This also completes the work of a process that was killed just before this step. And it restores a summary from its
-    backup: if a job is killed after its record was written, Snakemake deletes the summary or puts an older one back.
+    This also completes the work of a process that was killed just before this step, and restores a lost summary.
     """
     working = partial_folder(folder)
-    if folder.exists() and summary_backup_path(folder).is_file() and has_lost_its_summary(folder):
-        shutil.copyfile(summary_backup_path(folder), folder / "summary.json")
-        if integrity.find_damage(folder) is None:
-            say(f"{folder.name}: its summary was missing and has been restored; to train the run again, use --forcerun")
+    copy = _locate_summary_copy(folder)
     if (working / "summary.json").is_file() and integrity.find_damage(working) is None:
-        for path in (*working.glob("checkpoint*"), *working.glob("progress-*")):  # a finished run does not need them
-            path.unlink()
+        checkpoints.discard_checkpoints(working)
         for path in folder.glob("damaged-checkpoint*"):
             path.replace(working / path.name)
         if folder.exists():
             (folder / "summary.json").unlink(missing_ok=True)  # first: without it, the folder is no record
             shutil.rmtree(folder)
         working.rename(folder)
+    elif (folder / "history.parquet").is_file() and copy.is_file() and integrity.find_damage(folder):
+        shutil.copyfile(copy, folder / "summary.json")
+        if integrity.find_damage(folder) is None:
+            say(f"{folder.name}: its summary has been restored from a copy; to train the run again, use --forcerun")
 
 
 def load(folder: str | Path) -> Record:
@@ -227,14 +217,42 @@ def load(folder: str | Path) -> Record:
 
 def load_unfinished(saved: checkpoints.Saved, run: Run | None = None) -> Record:
     """Return what a checkpoint has of its run's record. `run` is needed for checkpoints of earlier releases."""
-    run = run or migrations.build_recorded_run(saved.settings or {}, saved.summary, saved.path)
+    if run is None:
+        if saved.settings is None:
+            advice = "give the --scale and --set of its training, or first train it further with this version"
+            raise DataError(f"{saved.path} is of an earlier release and names no settings: {advice}")
+        run = migrations.build_recorded_run(migrations.drop_personal(saved.settings), saved.summary, saved.path)
     history = pd.DataFrame(saved.read_rows(), columns=list(HISTORY)).astype(HISTORY)
     return Record(saved.path.parent.with_suffix(""), run, history, saved.summary)
 
 
+def load_latest(
+    results: Path, scale: str | None, planned: Mapping[str, Run], loaded: Iterable[Record] = ()
+) -> dict[str, Record]:
+    """Return the latest state of every run on disk by id, planned or not. Damaged ones are skipped with a message.
+
+    This is the checkpoint of a training under way, else the record, else a checkpoint that was kept apart. Records
+    among the `loaded` ones are not read again.
+    """
+    records = {one.folder: one for one in loaded}
+    found: dict[str, Record] = {}
+    for folder in list_folders(results, scale):
+        saved = checkpoints.list_saved(folder)
+        if is_record(folder):
+            saved = [one for one in saved if one.path.parent == partial_folder(folder)]
+        try:
+            one = load_unfinished(saved[0], planned.get(folder.name)) if saved else records.get(folder) or load(folder)
+        except DataError as error:
+            say(str(error))
+            continue
+        if one.run_id == folder.name or one.run_id not in found:  # folders of 0.1.0 have other names
+            found[one.run_id] = one
+    return found
+
+
 def is_record(folder: Path) -> bool:
-    named = re.search(r"-[0-9a-f]{8}$", folder.name) and not folder.name.startswith("damaged-")
-    return bool(named) and (migrations.resolve_record_folder(folder) / "summary.json").is_file()
+    is_named = RUN_ID.fullmatch(folder.name) is not None
+    return is_named and (migrations.resolve_record_folder(folder) / "summary.json").is_file()
 
 
 def load_readable(folders: Iterable[Path]) -> Iterator[Record]:

@@ -1,4 +1,8 @@
-"""Moves runs between machines: packs them with their checkpoints and weights, and restores them."""
+"""Moves runs between machines: packs them with their checkpoints and weights, and restores them.
+
+A pack is a file of `archive` in which `<run_id>/` also holds the weights of a finished run or the state of another.
+Both ways, a version of a run gives way only to one that is from the same code and images and at least as good.
+"""
 
 from __future__ import annotations
 
@@ -6,52 +10,193 @@ import re
 import shutil
 import tempfile
 import zipfile
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 import jsonschema
 
 from unlocked._utils.atomic import atomically
 from unlocked.errors import DataError, named
 from unlocked.papers import PAPERS
-from unlocked.store import _weights, archive, checkpoints, integrity, record
-from unlocked.store.checkpoints import Saved
+from unlocked.papers.run import Run
+from unlocked.store import _weights, archive, checkpoints, images, integrity, record
 from unlocked.store.integrity import WEIGHTS
+from unlocked.store.locks import try_lock
 from unlocked.store.record import Record
 
 RESTORED = "restored"
 CONTINUABLE = "unfinished, to go on with"
+BUSY = "left out, being trained here"
 SMALL_STATE = "state.pt"  # a small checkpoint whose `rows` is only their number, since the pack has the history
 _FILE = re.compile(rf"checkpoint-[0-9a-f]{{32}}\.pt|{re.escape(SMALL_STATE)}|{re.escape(WEIGHTS)}")
 
 
-def pack_runs(finished: Iterable[Record], begun: Iterable[tuple[Record, Saved]], path: Path, small: bool) -> None:
-    """Write runs into one file, in which `<run_id>/` holds the weights of a finished run or the state of another."""
-    finished = list(finished)
-    begun = [(replace(one, summary=one.summary | {"small": True}) if small else one, saved) for one, saved in begun]
-    files = [(one, one.folder / WEIGHTS) for one in finished if (one.folder / WEIGHTS).is_file()]
-    files += [(one, saved.path) for one, saved in begun]
+@dataclass(frozen=True)
+class Version:
+    """A run's record with its weights, or an unfinished one with its checkpoint; on disk or in a pack."""
 
-    def write(whole: Path) -> None:
-        archive.pack([*finished, *(one for one, _ in begun)], whole)
-        with zipfile.ZipFile(whole, "a", zipfile.ZIP_DEFLATED if small else zipfile.ZIP_STORED) as packed:
-            for one, file in files:
-                _refuse_altered(one, file)
-                with tempfile.TemporaryDirectory() as scratch:
-                    source = _shrink_file(one, file, Path(scratch)) if small else file
-                    packed.write(source, f"{one.run_id}/{source.name}")
+    record: Record
+    file: Path | zipfile.Path | None = None
+    size: int = 0  # of the file
 
-    atomically(path, write)
+    @property
+    def rank(self) -> tuple[int, ...]:
+        """Larger for the better one: finished, further, exact. Weights in full precision are the largest."""
+        summary = self.record.summary
+        if self.record.unfinished:
+            return 0, bool(self.file), summary["counts"]["gradients"], not summary.get("small")
+        return 1, self.size
+
+    def covers(self, other: Version) -> bool:
+        """Return whether nothing is lost if another version of the run gives way to this one."""
+        ours, theirs = (integrity.name_origin(one.record.summary, one.record.run) for one in (self, other))
+        has_results = other.record.unfinished or self.record.summary["metrics"] == other.record.summary["metrics"]
+        return ours == theirs and bool(has_results) and self.rank >= other.rank
 
 
-def _refuse_altered(one: Record, file: Path) -> None:
-    if not file.exists():
-        raise DataError(f"{one.run_id} has just written a new checkpoint: run the command again")
-    digest = file.stem.removeprefix("checkpoint-") if one.unfinished else one.summary["files"].get(WEIGHTS, "")
-    if not integrity.hash_file(file).startswith(digest):
-        raise DataError(f"{file} is damaged, so nothing was packed: move it away")
+def _is_current(one: Record) -> bool:
+    return integrity.has_same_code(one.summary["provenance"], one.run) and not images.have_changed(one.summary, one.run)
+
+
+def _read_finished(folder: Path) -> Version:
+    """Return the record in a folder, with its weights if they are intact."""
+    one = record.load(folder)
+    weights = one.folder / WEIGHTS
+    if weights.is_file() and one.summary["files"].get(WEIGHTS) in (None, integrity.hash_file(weights)):
+        return Version(one, weights, weights.stat().st_size)
+    return Version(one)
+
+
+def _read_folder(folder: Path, run: Run | None, problems: list[str]) -> list[Version]:
+    """Return the intact versions of a run on disk, and add to `problems` what is lost without the others."""
+    versions: list[Version] = []
+    is_repeated = integrity.is_rejected(folder) and checkpoints.list_saved(folder)
+    if any(folder.glob("*")) and not is_repeated:
+        try:
+            versions.append(_read_finished(folder))
+            if (folder / WEIGHTS).exists() and not versions[0].file:
+                problems.append(f"{folder / WEIGHTS} is damaged")
+        except DataError as error:
+            problems.append(str(error))
+    for saved in checkpoints.list_saved(folder):
+        try:
+            version = Version(record.load_unfinished(saved, run), saved.path, saved.path.stat().st_size)
+        except DataError as error:
+            problems.append(str(error))
+            continue
+        if not any(better.covers(version) for better in versions) and checkpoints.is_intact(saved.path):
+            versions.append(version)
+    if not versions and checkpoints.list_checkpoints(folder):
+        problems.append(f"{folder.name} has no checkpoint that can be packed")
+    return versions
+
+
+def _read_pack(packed: zipfile.ZipFile, path: Path, results: Path) -> list[Version]:
+    """Return the versions in a pack, after checking all of it."""
+    try:
+        records = list(archive.read_as_trained(path, results))
+        validator = jsonschema.Draft202012Validator(record.SCHEMA)
+        for one in records:
+            validator.validate(one.summary)
+            if one.run.id != one.run_id or one.folder.name != one.run_id or one.run.paper not in PAPERS:
+                raise ValueError(f"{one.run_id} does not have the settings of its name")
+        if damaged := packed.testzip():
+            raise ValueError(f"its {damaged} is damaged")
+    except DataError:
+        raise
+    except Exception as error:  # a foreign file can raise anything
+        raise DataError(f"{path}: cannot be read ({getattr(error, 'message', None) or named(error)})") from None
+    files = {
+        member.filename.partition("/")[0]: (zipfile.Path(packed, member.filename), member.file_size)
+        for member in packed.infolist()
+        if _FILE.fullmatch(member.filename.partition("/")[2])
+    }
+    keys = archive.list_keys([one.run_id for one in records])
+    return [Version(one, *files.get(key, (None, 0))) for one, key in zip(records, keys, strict=True)]
+
+
+def _open_pack(path: Path) -> zipfile.ZipFile:
+    try:
+        return zipfile.ZipFile(path)
+    except zipfile.BadZipFile as error:
+        raise DataError(f"{path}: cannot be read ({named(error)})") from None
+
+
+def pack_runs(
+    folders: Iterable[Path], planned: Mapping[str, Run], path: Path, small: bool
+) -> tuple[list[Record], list[str]]:
+    """Add all that is intact of the runs in `folders` to a pack, which may be new.
+
+    Returns the best record of each run in it, and a line for each piece of work that could not be packed. `planned`
+    has the settings that checkpoints of earlier releases lack.
+    """
+    problems: list[str] = []
+    here: list[Version] = []
+    for folder in folders:
+        with suppress(OSError), try_lock(folder) as is_mine:  # the results may be read-only
+            if is_mine:
+                record.finish_replacing(folder)
+        here += _read_folder(folder, planned.get(folder.name), problems)
+    if not here:
+        raise DataError(f"nothing was packed: {'; '.join(problems)}")
+    with ExitStack() as stack:
+        before = _stamp(path)
+        try:
+            earlier = _read_pack(stack.enter_context(_open_pack(path)), path, Path()) if before else []
+        except DataError as error:
+            raise DataError(f"{error}; it stays as it is, so give --out another name") from None
+        versions = _merge([*earlier, *here])
+
+        def write(whole: Path) -> None:
+            _write_pack(versions, whole, small)
+            if _stamp(path) != before:
+                raise DataError(f"{path} was written by another call meanwhile: run the command again")
+
+        atomically(path, write)
+    return [*{version.record.run_id: version.record for version in versions}.values()], problems
+
+
+def _stamp(path: Path) -> tuple[int, int] | None:
+    """Return size and time of a file; None if it is missing or empty."""
+    return (size, path.stat().st_mtime_ns) if path.exists() and (size := path.stat().st_size) else None
+
+
+def _merge(versions: Iterable[Version]) -> list[Version]:
+    """Return the versions that no other covers, each run's best one last. Of equal ones, the later stays."""
+    by_id: dict[str, list[Version]] = defaultdict(list)
+    for version in sorted(versions, key=lambda version: (_is_current(version.record), version.rank)):
+        worse = by_id[version.record.run_id]
+        worse[:] = [*(other for other in worse if not version.covers(other)), version]
+    return [version for name in sorted(by_id) for version in by_id[name]]
+
+
+def _write_pack(versions: list[Version], path: Path, small: bool) -> None:
+    """Write versions into a new file. With `small`, those from the disk are made small."""
+    if small:
+        versions = [*map(_mark_small, versions)]
+    archive.pack([version.record for version in versions], path)
+    keys = archive.list_keys([version.record.run_id for version in versions])
+    with zipfile.ZipFile(path, "a", zipfile.ZIP_DEFLATED if small else zipfile.ZIP_STORED) as packed:
+        for version, key in zip(versions, keys, strict=True):
+            if (file := version.file) is None:
+                continue
+            with tempfile.TemporaryDirectory() as scratch, suppress(FileNotFoundError):
+                source = _shrink_file(version.record, file, Path(scratch)) if small and isinstance(file, Path) else file
+                with source.open("rb") as reader, packed.open(f"{key}/{source.name}", "w", force_zip64=True) as writer:
+                    shutil.copyfileobj(reader, writer)
+            if isinstance(file, Path) and not (file.exists() and file.stat().st_size == version.size):
+                raise DataError(f"{version.record.run_id} has gone on training meanwhile: run the command again")
+    integrity.flush(path)
+
+
+def _mark_small(version: Version) -> Version:
+    one = version.record
+    if one.unfinished and isinstance(version.file, Path):
+        return replace(version, record=replace(one, summary=one.summary | {"small": True}))
+    return version
 
 
 def _shrink_file(one: Record, file: Path, folder: Path) -> Path:
@@ -72,102 +217,89 @@ def _shrink_file(one: Record, file: Path, folder: Path) -> Path:
 
 
 def restore_runs(path: Path, results: Path) -> dict[str, str]:
-    """Restore what a file has and `results` lacks. Returns what became of each run; empty if it was finished here.
+    """Restore what a pack has and `results` has not, or only worse or damaged.
 
-    The whole file is checked first. Raises `DataError` if it is damaged or holds something else.
+    Returns what became of each run; empty if it was finished here. The whole file is checked first. Raises `DataError`
+    if it is damaged or holds something else.
     """
-    records = _check_pack(path, results)
-    outcomes = {}
-    with zipfile.ZipFile(path) as packed:
-        members = {name.partition("/")[0]: name for name in packed.namelist() if _FILE.fullmatch(Path(name).name)}
-        for one in records:
-            restore = _restore_state if one.unfinished else _restore_record
-            is_busy = _is_training(one.folder)
-            outcomes[one.run_id] = (
-                "left out, being trained here" if is_busy else restore(one, packed, members.get(one.run_id))
-            )
+    outcomes: dict[str, str] = {}
+    with _open_pack(path) as packed:
+        for version in reversed(_read_pack(packed, path, results)):
+            one = version.record
+            with try_lock(one.folder) as is_mine:
+                if is_mine:
+                    record.finish_replacing(one.folder)
+                restore = _restore_state if one.unfinished else _restore_record
+                outcome = restore(version) if is_mine else BUSY
+            outcomes[one.run_id] = outcomes.get(one.run_id) or outcome
     return outcomes
 
 
-def _check_pack(path: Path, results: Path) -> list[Record]:
-    try:
-        records = list(archive.read_as_trained(path, results))
-        validator = jsonschema.Draft202012Validator(record.SCHEMA)
-        for one in records:
-            validator.validate(one.summary)
-            if one.run.id != one.run_id or one.folder.name != one.run_id or one.run.paper not in PAPERS:
-                raise ValueError(f"{one.run_id} does not have the settings of its name")
-        with zipfile.ZipFile(path) as packed:
-            if damaged := packed.testzip():
-                raise ValueError(f"its {damaged} is damaged")
-    except DataError:
-        raise
-    except Exception as error:  # a foreign file can raise anything
-        raise DataError(f"{path}: cannot be read ({getattr(error, 'message', None) or named(error)})") from None
-    return records
-
-
-def _is_training(folder: Path) -> bool:
-    if not (lock := folder.parent / "locks" / folder.name).is_file():
-        return False
-    with lock.open("a") as file:
-        return integrity.try_lock(file) is False
-
-
-def _restore_record(one: Record, packed: zipfile.ZipFile, weights: str | None) -> str:
-    if any(one.folder.glob("*")):
-        lacks_weights = weights and not (one.folder / WEIGHTS).exists() and integrity.find_damage(one.folder) is None
-        if not (weights and lacks_weights and record.load(one.folder).summary["metrics"] == one.summary["metrics"]):
-            return ""
-        _extract(packed, weights, one.folder)
-        return "given their weights"
-    superseded = [saved.path for saved in _list_alike(one)]
-    for path in {*checkpoints.list_checkpoints(one.folder)}.difference(superseded):
-        checkpoints.move_checkpoint(path, checkpoints.KEPT)
-    if weights:
-        _extract(packed, weights, record.partial_folder(one.folder))
+def _restore_record(version: Version) -> str:
+    one = version.record
+    with suppress(OSError):
+        one.folder.rmdir()  # if it is empty
+    record.set_damaged_aside(one.folder)
+    if record.is_record(one.folder):
+        here = _read_finished(one.folder)
+        is_same = all(here.record.summary[key] == one.summary[key] for key in ("metrics", "durations"))
+        if is_same or not _is_current(one) or integrity.is_valid(one.folder, one.run):
+            return _restore_weights(version, here)
+    checkpoints.keep_others_apart(one.folder, one.run, one.summary)
+    (record.partial_folder(one.folder) / WEIGHTS).unlink(missing_ok=True)
+    if version.file:
+        _extract(version.file, record.partial_folder(one.folder))
     _forget_mirror(one)
     record.write(one.folder, one.run, one.history, one.summary)
     return RESTORED
 
 
-def _restore_state(one: Record, packed: zipfile.ZipFile, checkpoint: str | None) -> str:
-    if integrity.is_valid(one.folder, one.run):
+def _restore_weights(version: Version, here: Version) -> str:
+    if not version.file or not version.covers(here) or here.covers(version):
         return ""
-    if checkpoint is None:
+    folder = here.record.folder
+    if (folder / WEIGHTS).exists() and not here.file:
+        integrity.set_aside(folder / WEIGHTS, "its content is not what was written")
+    _extract(version.file, folder)
+    record.write_summary(folder, here.record.summary)
+    return "given their weights"
+
+
+def _restore_state(version: Version) -> str:
+    one = version.record
+    for path in checkpoints.list_checkpoints(one.folder) if version.file else ():
+        if not checkpoints.is_intact(path):
+            integrity.set_aside(path, "its content is not what was written")
+    better = [here for here in _read_folder(one.folder, one.run, []) if here.covers(version)]
+    if any(not here.record.unfinished for here in better) and not integrity.is_rejected(one.folder):
+        return ""
+    if version.file is None:
         return "left out, unfinished and without a state"
-    if any(saved.rank >= Saved(Path(), None, one.summary).rank for saved in _list_alike(one)):
+    if any(here.record.unfinished for here in better):
         return "left out, as far or further here"
     rows = one.history.to_dict("records")
-    if Path(checkpoint).name == SMALL_STATE:
-        path = _extract_small_state(packed, checkpoint, record.partial_folder(one.folder), rows)
+    folder = Path(f"{one.folder}{checkpoints.PARTIAL if _is_current(one) else checkpoints.KEPT}")
+    if version.file.name == SMALL_STATE:
+        path = _extract_small_state(version.file, folder, rows)
     else:
-        path = _extract(packed, checkpoint, record.partial_folder(one.folder))
-    state = {"settings": one.run.settings(), "summary": one.summary, "rows": rows, "latest": []}
-    checkpoints.write_progress(path, state)
+        path = _extract(version.file, folder)
+    checkpoints.write_progress(
+        path, {"settings": one.run.settings(), "summary": one.summary, "rows": rows, "latest": []}
+    )
     _forget_mirror(one)
     return CONTINUABLE
 
 
-def _extract_small_state(packed: zipfile.ZipFile, member: str, folder: Path, rows: list[Any]) -> Path:
+def _extract_small_state(member: Path | zipfile.Path, folder: Path, rows: list[dict]) -> Path:
     """Write a small state into a folder as a checkpoint, with its part of the history put back."""
     import torch
 
     with tempfile.TemporaryDirectory() as scratch:
-        state = checkpoints.load_state(_extract(packed, member, Path(scratch)))
+        state = checkpoints.load_state(_extract(member, Path(scratch)))
         state["rows"] = rows[: state["rows"]]
         new = atomically(folder / SMALL_STATE, lambda path: torch.save(state, path))
     integrity.flush(new)
     return new.replace(folder / checkpoints.checkpoint_name(new))
-
-
-def _list_alike(one: Record) -> list[Saved]:
-    """Return the checkpoints of a run here that are from the same code and images as its packed version."""
-
-    def name_origin(summary: Mapping[str, Any]) -> tuple[str, str]:
-        return summary["provenance"]["code"], summary["provenance"]["data"]["checksum"]
-
-    return [own for own in checkpoints.list_saved(one.folder) if name_origin(own.summary) == name_origin(one.summary)]
 
 
 def _forget_mirror(one: Record) -> None:
@@ -175,10 +307,10 @@ def _forget_mirror(one: Record) -> None:
     shutil.rmtree(f"{one.folder}.wandb", ignore_errors=True)
 
 
-def _extract(packed: zipfile.ZipFile, member: str, folder: Path) -> Path:
+def _extract(member: Path | zipfile.Path, folder: Path) -> Path:
     def write(path: Path) -> None:
-        with packed.open(member) as source, path.open("wb") as target:
+        with member.open("rb") as source, path.open("wb") as target:
             shutil.copyfileobj(source, target)
         integrity.flush(path)
 
-    return atomically(folder / Path(member).name, write)
+    return atomically(folder / member.name, write)

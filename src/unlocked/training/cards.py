@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from unlocked.papers.run import Run
-from unlocked.store.integrity import try_lock
+from unlocked.store.locks import try_lock
 
 SLOTS = "UNLOCKED_GPU_SLOTS"  # environment variable of jobs: a folder with a lock for each training under way
 
@@ -25,8 +25,8 @@ def claim_card(runs: Sequence[Run]) -> Iterator[list[Run]]:
         yield list(runs)
         return
     for slot in itertools.count():
-        with Path(os.environ[SLOTS], str(slot)).open("a") as lock:
-            if try_lock(lock) is not False:
+        with try_lock(Path(os.environ[SLOTS], str(slot))) as is_mine:
+            if is_mine:
                 device = f"cuda:{slot % gpus.count()}"
                 yield [
                     replace(run, runtime=replace(run.runtime, device=device)) if run in movable else run for run in runs

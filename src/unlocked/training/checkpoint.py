@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import functools
-import re
+import math
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from operator import index
 from pathlib import Path
 from typing import Any
@@ -15,22 +13,13 @@ import torch
 
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.errors import Interrupted, MachineError, named
+from unlocked.errors import DataError, Interrupted, named
 from unlocked.papers.base import Training
 from unlocked.planning._shipped import UNFINISHED
-from unlocked.planning.migrations import FORMAT, NewerFormatError
+from unlocked.planning.migrations import FORMAT
 from unlocked.store import archive, checkpoints, integrity, migrations, provenance, record, small_states
-from unlocked.store.checkpoints import checkpoint_name
 from unlocked.training.plugin_state import PluginState
 from unlocked.training.recorder import Recorder, to_rows
-
-
-class UnusableCheckpoint(Exception):
-    """Raised if a checkpoint is intact but cannot be restored.
-
-    The checkpoint was renamed, so that the next attempt ignores it. That attempt needs a new `Training` object, because
-    this one may be partly restored.
-    """
 
 
 class Checkpoint:
@@ -46,6 +35,7 @@ class Checkpoint:
         self.images = images
         self.plugins = PluginState(recorder.run)
         self.folder = record.partial_folder(recorder.folder)
+        self.latest: Path | None = None
         self.saved = time.monotonic()
 
     @property
@@ -57,31 +47,44 @@ class Checkpoint:
         """Restore the furthest usable checkpoint and return its position: (span, steps done in this span).
 
         Returns (0, 0) if there is none. Checkpoints made with other code or images are kept apart. Damaged files are
-        renamed and never loaded. If an intact file cannot be restored, it is renamed too, and `UnusableCheckpoint` is
-        raised because the training may be partly restored.
+        renamed and never loaded. Raises `DataError` if an intact file cannot be restored.
         """
-        ranks = {saved.path: saved.rank for saved in checkpoints.list_saved(self.recorder.folder)}
-        paths = checkpoints.list_checkpoints(self.recorder.folder)
-        position = None
-        for path in sorted(paths, key=lambda path: ranks.get(path, (0, False)), reverse=True):
-            if path.name != checkpoint_name(path):
+        run = self.recorder.run
+        folder = self.recorder.folder
+        ranks = {saved.path: saved.rank for saved in checkpoints.list_saved(folder)}
+        paths = sorted(checkpoints.list_checkpoints(folder), key=lambda path: ranks.get(path, (math.inf,)))
+        has_told = False
+        for path in reversed(paths):
+            if not checkpoints.is_intact(path):
                 integrity.set_aside(path, "its content is not what was written")
                 continue
-            with _setting_aside(path):
-                stored = torch.load(path, map_location="cpu", weights_only=True, mmap=self.recorder.run.device != "cpu")
-                state = migrations.upgrade_checkpoint(stored, path, self.images)
-                if not self.is_compatible(state):
-                    saved = checkpoints.Saved(
-                        checkpoints.move_checkpoint(path, checkpoints.KEPT), None, state["summary"]
-                    )
-                    if position is None:
-                        say(checkpoints.explain_unused(saved, self.recorder.run, not self._has_same_images(state)))
-                elif position is None:
-                    position = self.restore(state)
-                    checkpoints.move_checkpoint(path, checkpoints.PARTIAL)
-        if position is None:
-            self.tell_of_0_1_0()
-        return position or (0, 0)
+            state, position = self._load(path)
+            if position is not None:
+                self.latest = checkpoints.move_checkpoint(path, checkpoints.PARTIAL)
+                checkpoints.keep_others_apart(folder, run, state["summary"])
+                return position
+            unused = checkpoints.Saved(checkpoints.move_checkpoint(path, checkpoints.KEPT), None, state["summary"])
+            if not has_told:
+                say(checkpoints.explain_unused(unused, run, not self._has_same_images(state)))
+            has_told = True
+        for path in folder.parent.glob(f"{run.slug()}-s{run.seed}-*.partial/checkpoint.pt"):
+            say(f"{run.id} starts from the beginning: {path} is a checkpoint of 0.1.0, which only 0.1.0 can continue")
+        return 0, 0
+
+    def _load(self, path: Path) -> tuple[dict[str, Any], tuple[int, int] | None]:
+        """Return the content of a checkpoint and, if it is compatible, restore it and return its position."""
+        run = self.recorder.run
+        # The file is emptied later, so it is mapped only if all of it is copied to a GPU.
+        is_mapped = run.device != "cpu" and run.processes == 1 and not run.list_plugins()
+        try:
+            stored = torch.load(path, map_location="cpu", weights_only=True, mmap=is_mapped)
+            state = migrations.upgrade_checkpoint(stored, path, self.images)
+            return state, self.restore(state) if self.is_compatible(state) else None
+        except DataError:
+            raise
+        except Exception as error:
+            advice = f"if memory was short, run again with more free memory; to start anew, move {path.parent} away"
+            raise DataError(f"{path} cannot be continued ({named(error)[:300]}): {advice}") from None
 
     def is_compatible(self, state: dict[str, Any]) -> bool:
         """Check whether this run can continue from a saved state.
@@ -104,18 +107,11 @@ class Checkpoint:
     def _has_same_code(self, state: dict[str, Any]) -> bool:
         return migrations.upgrade_code(state["summary"]["provenance"], self.recorder.run) == self.recorder.code
 
-    def tell_of_0_1_0(self) -> None:
-        """Print a line for each checkpoint of 0.1.0 that may belong to this run. Only version 0.1.0 can continue it."""
-        run = self.recorder.run
-        for path in self.folder.parent.glob(f"{run.slug()}-s{run.seed}-*.partial/checkpoint.pt"):
-            say(f"{run.id} starts from the beginning: {path} is a checkpoint of 0.1.0, which only 0.1.0 can continue")
-
     def restore(self, state: dict[str, Any]) -> tuple[int, int]:
         """Restore training and recorder from a saved state and return (span, steps done in this span).
 
         Raises `ValueError` if the training has no such position.
         """
-        state = migrations.upgrade_checkpoint(state, self.folder / "checkpoint", self.images)
         recorder = self.recorder
         span = index(state["span"])
         done = index(state["done"])
@@ -165,39 +161,22 @@ class Checkpoint:
             "rows": recorder.rows,
             "seconds": recorder.seconds,
             "resumed": recorder.resumed,
-            "settings": archive.portable_settings(recorder.run),
+            "settings": migrations.drop_personal(recorder.run.settings()),
             "summary": recorder.saved,
             "latest": to_rows(glance(recorder.gradients), recorder.seconds) if glance else [],
         }
-        checkpoints.write_progress(save_checkpoint(state, self.folder), state)
+        self.latest = save_checkpoint(state, self.folder, self.latest)
+        checkpoints.write_progress(self.latest, state)
         self.saved = time.monotonic()
 
 
-@contextmanager
-def _setting_aside(path: Path) -> Iterator[None]:
-    """Rename a checkpoint and raise `UnusableCheckpoint` after an error that the file has caused."""
-    try:
-        yield
-    except (MemoryError, OSError, torch.OutOfMemoryError, NewerFormatError):
-        raise
-    except Exception as error:
-        if re.search("allocate memory|out of memory|bad_alloc|CUDA error", str(error)):  # torch's RuntimeError
-            raise MachineError(f"{path} stays as it is: run again with more free memory ({named(error)})") from None
-        integrity.set_aside(path, named(error))
-        raise UnusableCheckpoint from error
-
-
-def save_checkpoint(state: dict[str, Any], folder: Path) -> Path:
-    """Write a checkpoint, delete older ones, and return its path. It gets its name once its content is on disk."""
+def save_checkpoint(state: dict[str, Any], folder: Path, previous: Path | None = None) -> Path:
+    """Write a checkpoint in place of all but the `previous` one. It gets its name once its content is on disk."""
+    checkpoints.discard_checkpoints(folder, but=previous)
     new = folder / "checkpoint.new"
-    older = list(folder.glob("checkpoint-*.pt"))
     new.open("wb").close()  # raises a specific error if the file cannot be written; torch.save does not
     torch.save(state, new)
     integrity.flush(new)
-    whole = new.replace(folder / checkpoint_name(new))
+    whole = new.replace(folder / checkpoints.checkpoint_name(new))
     integrity.flush(folder)
-    for path in older:
-        if path != whole:
-            path.unlink(missing_ok=True)
-            checkpoints.locate_progress(path).unlink(missing_ok=True)
     return whole

@@ -20,7 +20,7 @@ from unlocked.training.recorder import Recorder
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset
 
-STEPS_PER_CHECK = 16  # steps between checks of loss, clock and stop flag, because each check makes a GPU wait
+STEPS_PER_CHECK = 16  # steps between checks of the loss, because each check makes a GPU wait
 
 
 def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> None:
@@ -28,7 +28,7 @@ def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> No
 
     Raises:
         Interrupted: The process was asked to stop. A checkpoint has been written.
-        UnusableCheckpoint: The checkpoint could not be restored. Call again with a new `Training` object.
+        DataError: An intact checkpoint could not be restored.
     """
     recorder.data = data
     loop = _Loop(training, recorder, Checkpoint(training, recorder, data.checksum if data else ""))
@@ -85,17 +85,16 @@ class _Loop:
             self.recorder.gradients = getattr(self.training, "gradients", self.steps)
             if hasattr(self.training, "take_recent") and (recent := self.training.take_recent(self.steps)):
                 self.recorder.log_recent(recent)
-            if self.steps % STEPS_PER_CHECK == 0:
-                if not self.training.healthy():
-                    break
-                self.checkpoint.save_if_due(self.span, self.done)
+            if self.steps % STEPS_PER_CHECK == 0 and not self.training.healthy():
+                break
             if self.pause.is_due(self.recorder.gradients, is_evaluated=False):
                 return False
+            self.checkpoint.save_if_due(self.span, self.done)
         return True
 
     def _evaluate(self, spans: int) -> None:
         """Evaluate and record. An evaluation changes the state, so one that may be cut short follows a checkpoint."""
-        if self.pause.deadline is not None and (not spans or self.checkpoint.age > GRACE):
+        if self.pause.threatens_evaluation() and (not spans or self.checkpoint.age > GRACE):
             self.checkpoint.save(self.span, self.done)
         with self.checkpoint.plugins.unchanged(), self.pause.limit_evaluation():
             measured = self.training.measure(spans)

@@ -24,6 +24,7 @@ class Pause:
     def __init__(self, run: Run, deadline: float | None) -> None:
         self.deadline = deadline
         self.gradients = find_pause(run)
+        self._longest: float | None = None  # seconds of an evaluation in this process
         self._awaits_evaluation = self.gradients is not None and self.gradients in evaluation_points(
             count_gradients(run), run["evaluation.points"]
         )
@@ -34,6 +35,12 @@ class Pause:
         if is_reached and (is_evaluated or not self._awaits_evaluation or gradients != self.gradients):
             return True
         return has_passed(self.deadline)
+
+    def threatens_evaluation(self) -> bool:
+        """Return whether the deadline may cut the next evaluation short, if that takes twice as long as any so far."""
+        if self.deadline is None:
+            return False
+        return self._longest is None or 2 * self._longest > max(self.deadline - time.time(), 0) + GRACE
 
     @contextmanager
     def limit_evaluation(self) -> Iterator[None]:
@@ -46,10 +53,12 @@ class Pause:
             raise Overdue
 
         handler = signal.signal(signal.SIGALRM, interrupt)
-        seconds = min(max(self.deadline - time.time(), 0) + GRACE, 1e8)  # macOS refuses longer timers
+        started = time.time()
+        seconds = min(max(self.deadline - started, 0) + GRACE, 1e8)  # macOS refuses longer timers
         timer = signal.setitimer(signal.ITIMER_REAL, seconds)
         try:
             yield
+            self._longest = max(self._longest or 0.0, time.time() - started)
         finally:
             signal.setitimer(signal.ITIMER_REAL, *timer)
             signal.signal(signal.SIGALRM, handler)

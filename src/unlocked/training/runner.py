@@ -1,15 +1,15 @@
 """Trains runs and writes their records. Each run is trained by one process at a time.
 
 If only Snakemake is killed, its training processes continue, and the next call wants the same runs. It waits until they
-are done, or takes over if they are dead. The lock belongs to the kernel (`flock`): it ends with its process, although
-the lock file remains. One process can train several runs.
+are done, or takes over if they are dead. One process can train several runs.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import functools
-import os
+import itertools
+import math
 import pkgutil
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -29,10 +29,11 @@ from unlocked.planning import gpus, resources
 from unlocked.planning._shipped import UNFINISHED
 from unlocked.seeding import deterministic_kernels
 from unlocked.store import checkpoints, images, integrity, provenance, record
-from unlocked.store.integrity import folder_of, try_lock
+from unlocked.store.integrity import folder_of
+from unlocked.store.locks import try_lock
 from unlocked.store.migrations import resolve_record_folder
 from unlocked.tracking.logger import mode_of, share_wandb
-from unlocked.training import allocator, checkpoint, loop
+from unlocked.training import allocator, loop
 from unlocked.training.pause import has_passed
 from unlocked.training.plugin_state import PluginState, rewind
 from unlocked.training.recorder import Recorder, Stop
@@ -112,24 +113,16 @@ def lock(folder: Path, stop: Stop | None) -> Iterator[None]:
 
     Raises `Interrupted` if this process is asked to stop while it waits.
     """
-    path = folder.parent / "locks" / folder.name
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with path.open("a+b", buffering=0) as file:
-        told = False
-        while (mine := try_lock(file)) is False:
-            if stop is not None and stop.requested is not None:
-                raise Interrupted(stop.requested)
-            if not told:
-                holder = os.pread(file.fileno(), 200, 0).decode(errors="replace") or "another process"
-                say(f"{path.name} is being trained by {holder}: waiting for it")
-            told = True
-            time.sleep(0.2)
-        if mine is None:
-            say(f"{path.parent} has no file locks: do not start a second workflow on these results")
-        with suppress(OSError):  # on a full disk, waiting processes cannot name the holder
-            file.truncate(0)
-            file.write(f"process {os.getpid()} on {os.uname().nodename}".encode())
-        yield
+    for attempt in itertools.count():
+        with try_lock(folder) as is_mine:
+            if is_mine:
+                yield
+                return
+        if stop is not None and stop.requested is not None:
+            raise Interrupted(stop.requested)
+        if not attempt:
+            say(f"{folder.name} is being trained by another process: waiting for it")
+        time.sleep(0.2)
 
 
 def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str], stop: Stop | None) -> bool:
@@ -153,29 +146,20 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         allocator.release_freed_memory()
         recorder = Recorder(folder, run, items, stop)
         try:
-            while not _attempt(run, recorder, data):
-                pass
+            with PluginState(run).fresh():
+                train_to_end(build_training(run, data), recorder, data)
         except BaseException:
             recorder.close(1, {"status": UNFINISHED})
             raise
     return True
 
 
-def _attempt(run: Run, recorder: Recorder, data: Dataset | None) -> bool:
-    with PluginState(run).fresh():
-        return train_to_end(build_training(run, data), recorder, data)
-
-
-def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -> bool:
-    """Train to the end. Returns False if the checkpoint was unusable, so that a new `Training` object is needed."""
+def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -> None:
     try:
         loop.run_loop(training, recorder, data)
-    except checkpoint.UnusableCheckpoint:
-        return False
     finally:
         if close := getattr(training, "close", None):  # only trainings with several processes have it
             close()
-    return True
 
 
 def train(
@@ -191,6 +175,8 @@ def train(
     or Slurm started this process, rank 0 trains, and the other ranks provide workers for its runs, one run after the
     other. Runs pause at their `runtime.until`, and when `time.time()` reaches `deadline`.
     """
+    if deadline is not None and math.isnan(deadline):
+        raise SettingError("deadline", deadline, "must be a Unix time, such as $(date -d '2 hours' +%s)")
     vision_data.forget_files()
     runs = [
         images.bind_to_files(run, (saved.summary for saved in checkpoints.list_saved(folder_of(results, run))))
@@ -203,7 +189,6 @@ def train(
     where = launcher.set_rank_variables()
     for run in runs if again and not (where and where.rank) else ():
         integrity.override_validity(folder_of(results, run), "")
-        record.summary_backup_path(folder_of(results, run)).unlink(missing_ok=True)
     if where is None:
         return train_here(runs, results, items or {}, deadline)
     for run in runs:

@@ -35,7 +35,7 @@ def _name(action: argparse.Action) -> str:
 def render_page(parser: argparse.ArgumentParser) -> str:
     """Return the page, with a section for each command of the parser."""
     (commands,) = (action.choices for action in parser._actions if isinstance(action, argparse._SubParsersAction))
-    parts = [_ABOUT, _tabulate([action for action in commands["runs"]._actions if _name(action) in _SHARED])]
+    parts = [_ABOUT, _tabulate([action for action in commands["cells"]._actions if _name(action) in _SHARED])]
     for name, command in commands.items():
         shared = ", ".join(f"`{_name(action)}`" for action in command._actions if _name(action) in _SHARED)
         parts.append(f"## {name}\n\n{command.description}{f' Takes {shared}.' if shared else ''}\n")
