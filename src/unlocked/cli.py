@@ -207,7 +207,7 @@ def train(arguments: argparse.Namespace) -> None:
 def evaluate(arguments: argparse.Namespace) -> None:
     """Compute the test accuracy of a finished run again, from its weights."""
     from unlocked.planning.config import read_runtime
-    from unlocked.training._evaluation import find_and_evaluate, format_evaluation
+    from unlocked.training.evaluation import find_and_evaluate, format_evaluation
 
     result = find_and_evaluate(arguments.run, arguments.results, read_runtime(arguments.runtime))
     print(json.dumps(result, indent=1) if arguments.json else format_evaluation(result))

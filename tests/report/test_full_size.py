@@ -10,7 +10,8 @@ from unlocked.planning.config import ROOT
 from unlocked.record import load_model
 from unlocked.report import _full_size
 from unlocked.report.runs_table import digest
-from unlocked.store import _weights, archive, travel
+from unlocked.store import archive, travel
+from unlocked.store.weights import read_weights
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +32,7 @@ def test_the_shipped_weights_are_those_of_the_shown_run_in_half_precision(full, 
     (one,) = archive.read_as_trained(pack, tmp_path)
     assert digest(one.history) == digest(full.record.history)
     assert len(one.series("test_accuracy")) == one.run["optim.epochs"] == 100
-    weights, _ = _weights.read_weights(one.folder / "model.safetensors")
+    weights, _ = read_weights(one.folder / "model.safetensors")
     assert {tensor.dtype for tensor in weights.values() if tensor.dim() > 1} == {torch.float16}
     logits = load_model(one.folder)(torch.zeros(2, 3, 32, 32))
     assert logits.shape == (2, 10)

@@ -21,7 +21,7 @@ from unlocked.planning import config
 from unlocked.record import load_model
 from unlocked.store import integrity, record
 from unlocked.training import runner
-from unlocked.training._evaluation import evaluate_run
+from unlocked.training.evaluation import evaluate_run
 from unlocked.vision import blocks, models, networks
 from unlocked.vision.data import DATASETS, load
 from unlocked.vision.evaluate import accuracy_and_loss

@@ -22,10 +22,11 @@ from unlocked._utils.atomic import atomically
 from unlocked.errors import DataError, named
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.store import _weights, archive, checkpoints, images, integrity, record
+from unlocked.store import archive, checkpoints, images, integrity, record
 from unlocked.store.integrity import WEIGHTS
 from unlocked.store.locks import try_lock
 from unlocked.store.record import Record
+from unlocked.store.weights import read_weights
 
 RESTORED = "restored"
 CONTINUABLE = "unfinished, to go on with"
@@ -207,7 +208,7 @@ def _shrink_file(one: Record, file: Path, folder: Path) -> Path:
     from unlocked.store.small_states import halve, shrink_state
 
     if file.name == WEIGHTS:
-        weights, metadata = _weights.read_weights(file)
+        weights, metadata = read_weights(file)
         save_file({name: halve(tensor) for name, tensor in weights.items()}, folder / WEIGHTS, metadata)
         return folder / WEIGHTS
     state = checkpoints.load_state(file)

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from unlocked._utils.console import say
 from unlocked.papers.base import Training
 from unlocked.planning._shipped import UNFINISHED
-from unlocked.store._weights import save_weights
 from unlocked.store.checkpoints import CUT_SHORT
+from unlocked.store.weights import save_weights
 from unlocked.training.checkpoint import Checkpoint
 from unlocked.training.pause import GRACE, Overdue, Pause
 from unlocked.training.recorder import Recorder

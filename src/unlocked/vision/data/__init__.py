@@ -26,7 +26,7 @@ from unlocked.errors import DataError, SettingError, choose
 from unlocked.vision.data import images, own
 from unlocked.vision.data.files import reached
 from unlocked.vision.data.registry import AUGMENTATIONS, DATASETS, Description, Part, choose_data_set
-from unlocked.vision.data.viewer import Window
+from unlocked.vision.data.viewer import Window, scale_by_area
 
 if TYPE_CHECKING:
     import torch
@@ -210,4 +210,4 @@ def _split(
         raise SettingError("data.size", size, right)
     if size != about.size:
         padding = padding and max(1, round(padding * size / about.size))
-    return splits.Split(pixels if size == there else splits.resized(pixels, size), *style, padding)
+    return splits.Split(pixels if size == there else scale_by_area(pixels, size), *style, padding)

@@ -118,12 +118,6 @@ def _draw(high: int, count: int, seeds: Sequence[int]) -> Tensor:
     return torch.cat([torch.randint(high, (each,), generator=generator.manual_seed(seed)) for seed in seeds])
 
 
-def resized(images: Tensor, size: int) -> Tensor:
-    """Resize uint8 images (N, C, H, W) to size × size pixels by area interpolation."""
-    parts = [F.interpolate(part.float(), (size, size), mode="area") for part in images.split(4096)]
-    return torch.cat([part.round_().to(torch.uint8) for part in parts])
-
-
 @dataclass(frozen=True)
 class Split(_Batches):
     """A split of small images that are kept in memory, on the same device as the labels.

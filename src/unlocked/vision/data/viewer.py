@@ -17,6 +17,7 @@ import numpy as np
 
 if TYPE_CHECKING:
     from PIL.Image import Image
+    from torch import Tensor
 
 Window: TypeAlias = tuple[float, float] | None  # the grey values of more than 8 bits that become black and white
 FORMATS = ("PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "PPM", "JPEG2000", "HEIF")  # besides JPEG
@@ -138,11 +139,9 @@ def scale(image: Image, channels: int, size: int, window: Window, by_area: bool)
     import torch
     from PIL.Image import Resampling
 
-    from unlocked.vision.data.splits import resized
-
     if by_area and image.width == image.height:
         pixels = np.atleast_3d(np.array(show(image, channels, window=window))).transpose(2, 0, 1)
-        return resized(torch.from_numpy(pixels)[None], size)[0].numpy()
+        return scale_by_area(torch.from_numpy(pixels)[None], size)[0].numpy()
     image = show(image, channels, 4 * size, window)
     side = min(image.size)
     left = (image.width - side) // 2
@@ -150,6 +149,14 @@ def scale(image: Image, channels: int, size: int, window: Window, by_area: bool)
     method = Resampling.BOX if side >= 2 * size else Resampling.BICUBIC
     square = image.resize((size, size), method, (left, top, left + side, top + side))
     return np.atleast_3d(np.asarray(square)).transpose(2, 0, 1)
+
+
+def scale_by_area(images: Tensor, size: int) -> Tensor:
+    """Resize uint8 images (N, C, H, W) to size × size pixels by area interpolation."""
+    import torch
+
+    parts = (torch.nn.functional.interpolate(part.float(), (size, size), mode="area") for part in images.split(4096))
+    return torch.cat([part.round_().to(torch.uint8) for part in parts])
 
 
 def _read_values(image: Image) -> np.ndarray:

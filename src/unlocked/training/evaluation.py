@@ -10,26 +10,19 @@ from typing import Any
 from unlocked._plugins import load_plugins
 from unlocked.errors import DataError, choose
 from unlocked.planning import _shipped, gpus
-from unlocked.store import archive, record
-from unlocked.store._weights import build_classifier, has_same_images, load_images, open_record, verify_accuracy
+from unlocked.store import archive, catalogue
 from unlocked.store.integrity import WEIGHTS
 from unlocked.store.travel import restore_runs
+from unlocked.store.weights import build_classifier, has_same_images, load_images, open_record, verify_accuracy
 from unlocked.training import runner
 
 _RUNTIME = ("device", "threads", "data_root", "verify_data")
 
 
-def find_record(name: str, results: Path) -> Path | None:
-    """Return the folder of a run, given its id or that folder."""
-    if "/" in name or (Path(name) / "summary.json").is_file():
-        return Path(name)
-    folders = (parent / name for parent in sorted(results.glob("*/*")))
-    return next((folder for folder in folders if folder.is_dir() or record.partial_folder(folder).is_dir()), None)
-
-
 def find_and_evaluate(name: str, results: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
-    """Evaluate a run's weights in `results` or, if there are none, the shipped ones."""
-    folder = find_record(name, results)
+    """Evaluate the weights of a run, given by its folder or its id in `results`; if it has none, the shipped ones."""
+    is_path = "/" in name or (Path(name) / "summary.json").is_file()
+    folder = Path(name) if is_path else catalogue.find_folder(results, name)
     if not (folder and (folder / WEIGHTS).is_file()):
         for pack in sorted(_shipped.WEIGHTS.glob("*.zip")):
             if any(archive.read(pack, {name})):
