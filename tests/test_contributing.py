@@ -55,7 +55,9 @@ def stripes(_root, _download, _verify):
 def wheels(context: Context) -> Figure:
     """Training loss on the wheel."""
     figure, axis = style.new(1, 1)
-    return Figure(figure, style.draw(context.frames, [(axis, "train_loss", "epoch")], ["method", "rate"], at_rate))
+    numbers = context.frames.curves(["train_loss"], ["method", "rate"])
+    draw_curves(numbers, [(axis, "train_loss", "epoch")], ["method", "rate"], at_rate)
+    return Figure(figure, numbers)
 ''',
     "src/unlocked/papers/forward_gradient/items/tables.py": '''
 

@@ -48,7 +48,10 @@ acid:
       needs:
         - grid: { method: allreduce, workers: 16 }
         - grid: { method: baseline, graph: complete, workers: 16, rate: [1.0, 4.0] }
+    engines: { on_request: true }
+    released_code: { on_request: true }
     learning_rate:
+      on_request: true
       note: >
         Thinned: the net with BatchNorm and the baseline at two communications per gradient are left out.
       needs:

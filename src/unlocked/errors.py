@@ -27,6 +27,13 @@ class IdleSetting(SettingError):
     """A setting that has no effect in combination with the other settings."""
 
 
+class RemovedSettingError(SettingError):
+    """A removed setting, or value, that had an effect in an earlier release."""
+
+    def __init__(self, setting: str, value: object, right: str = "was removed in 0.2.0, see CHANGELOG.md") -> None:
+        super().__init__(setting, value, right)
+
+
 class DataError(RuntimeError):
     """Missing or damaged data. The message says where they were expected and how to get them."""
 

@@ -1,16 +1,14 @@
-"""Tests the largest eigenvalue of the Hessian, against a full decomposition and as a metric of trainings."""
+"""Tests the largest eigenvalue of the Hessian, against a full decomposition."""
 
 from __future__ import annotations
 
 import math
-from typing import Any
 
 import pytest
 import torch
 from torch import nn
 from torch.nn.functional import cross_entropy
 from torch.nn.utils import parameters_to_vector
-from trainings import history
 
 from unlocked.gossip.disagreement import Disagreement
 from unlocked.gossip.sharpness import sharpness
@@ -34,15 +32,3 @@ def test_it_is_the_largest_eigenvalue() -> None:
         eigenvalues = torch.linalg.eigvalsh(torch.autograd.functional.hessian(loss, place))
         assert sharpness(network, place, batches) == pytest.approx(float(eigenvalues[-1]), rel=0.05)
     assert math.isinf(sharpness(network, math.nan * at, batches))
-
-
-@pytest.mark.parametrize("method", ["baseline", "acid"])
-def test_a_training_that_is_measured_stays_the_same(tiny_run: Any, train_of: Any, method: str) -> None:
-    """Measuring the sharpness, of the average and of the requested number of workers, changes no other metric."""
-    settings = {"method": method, "workers": 4, "data.partition": "dirichlet"}
-    measured = {"study": "sharpness", "evaluation.sharpness": 16, "evaluation.sharpness_workers": 3}
-    plain, asking = (history(train_of(tiny_run(settings, **more))) for more in ({}, measured))
-    for one, other in zip(plain, asking, strict=True):
-        assert one.metrics.items() <= other.metrics.items()
-        assert other.metrics["sharpness"] > 0
-        assert len(other.metrics["worker_sharpness"]) == 3

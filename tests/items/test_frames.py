@@ -91,10 +91,7 @@ def test_a_curve_leaves_out_what_diverged() -> None:
 
 
 def test_curves() -> None:
-    """A curve has the mean and range over runs at every step.
-
-    Names of metrics can be split into columns.
-    """
+    """A curve has the mean and range over runs at every step."""
     curve = SOME.curve("consensus_distance", ["optim.lr"]).query("`optim.lr` == 0.1").drop(columns="optim.lr")
     assert curve.to_dict("list") == {
         "metric": ["consensus_distance"] * 2,
@@ -106,7 +103,6 @@ def test_curves() -> None:
         "runs": [2, 2],
     }
     assert SOME.curve("nothing", ["rate"]).empty
-    assert frames({"a": [1.0]}, "x/y").parts("left", "right")[["left", "right"]].iloc[0].tolist() == ["x", "y"]
 
 
 def test_a_training_counts_whole_but_for_its_start_and_a_study_when_it_has_settled() -> None:

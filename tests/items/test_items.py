@@ -103,11 +103,11 @@ TABLES = [name for name, item in ITEMS.items() if item.config.kind == "table"]
 FIGURES = [name for name in ITEMS if name not in TABLES]
 GRAPH_ROWS = {
     "all-reduce": {"method": "allreduce"},
-    **{
-        f"async. baseline, {graph}": {"method": "baseline", "graph": graph}
-        for graph in ("complete", "exponential", "ring")
-    },
-    **{f"A²CiD², {graph}": {"method": "acid", "graph": graph} for graph in ("exponential", "ring")},
+    "async. baseline, complete": {"method": "baseline", "graph": "complete"},
+    "async. baseline, exponential": {"method": "baseline", "graph": "exponential"},
+    "A²CiD², exponential": {"method": "acid", "graph": "exponential"},
+    "async. baseline, ring": {"method": "baseline", "graph": "ring"},
+    "A²CiD², ring": {"method": "acid", "graph": "ring"},
 }
 Files = dict[str, Path]
 Of = Callable[[str], Context]
@@ -263,7 +263,7 @@ def test_numbers_of_the_curves(built: dict[str, Files], of: Of) -> None:
     """Every curve is the mean of its runs with their range, at every evaluation after the start."""
     name = "acid_stored_gradients"
     curves = numbers_of(built[name]).groupby(["metric", "method", "rate"])
-    assert len(curves) == 9
+    assert len(curves) == 6
     for (metric, method, rate), rows in curves:
         history = of(name).frames.select(method=method, rate=rate, workers=4).history
         chosen = history[(history["metric"] == metric) & (history["step"] > 0)]

@@ -19,13 +19,11 @@ SECOND = {"runtime.device": "cuda:1"}
 FEW = {"data.train_limit": 32, "data.test_limit": 16, "evaluation.points": 2, "evaluation.recalibration_batches": 1}
 RESNET = {"model.name": "resnet18", "model.width": 0.05}  # 3, 6, 13 and 26 channels: few weights are aligned
 STUDY = {"quadratic.horizon": 5}
-SHARPNESS = {"study": "sharpness", "evaluation.sharpness": 8, "evaluation.sharpness_workers": 1}
 PROCESSES = {"engine": "processes", "workers": 2, "graph": "complete"}
 ACID = [
     FEW | RESNET | {"method": "acid", "evaluation.points": 1, "evaluation.workers": "never"},
     FEW | {"method": "baseline", "runtime.execution": "batched", "gradient_read": "start", "optim.clip": 1.0},
     FEW | {"method": "allreduce", "model.name": "conv", "data.augmentation": "crop_flip"},
-    *(FEW | SHARPNESS | {"method": method} for method in ("acid", "baseline")),
     *(
         STUDY | {"study": study, "method": method}
         for study, method in itertools.product(("averaging", "quadratic"), ("acid", "baseline"))
@@ -37,7 +35,6 @@ LONG_ACID = [
     | RESNET
     | {"method": "acid", "evaluation.disagreement": 8, "batch_norm": "average", "init": "mean_of_independent"},
     FEW | RESNET | {"method": "allreduce", "runtime.precision": "bfloat16"},
-    FEW | RESNET | SHARPNESS | {"method": "baseline"},
     *(FEW | RESNET | PROCESSES | {"optim.epochs": 4} | {"method": method} for method in ("acid", "baseline")),
     FEW | RESNET | {"engine": "processes", "workers": 2, "method": "allreduce", "optim.epochs": 4},
 ]
@@ -56,10 +53,6 @@ LONG_FORWARD = [
     SMALL | {"guess": "random", "mode": "forward_mode", "distribution": "rademacher"},
     SMALL | {"guess": "local", "runtime.precision": "bfloat16", "test_statistics": "recalibrate"},
     SMALL | {"study": "estimator_error"},
-    *(
-        {"model.name": "resnet18_2", "study": name}
-        for name in ("forward_mode_cost", "batchnorm_coupling", "auxiliary_cost")
-    ),
 ]
 
 

@@ -153,8 +153,11 @@ def test_items_are_named_once_and_can_be_built(quick: Plan) -> None:
         assert len(item.suffixes) == (5 if item.config.kind == "figure" else 4)
 
 
-def test_description_adds_up(quick: Plan) -> None:
+def test_description_adds_up() -> None:
     """`Plan.describe` returns plain JSON values for all papers or for one; its totals match the list of runs."""
+    quick = Plan(
+        "quick", [f"acid.items.{name}.on_request=false" for name in ("engines", "learning_rate", "released_code")]
+    )
     described = json.loads(json.dumps(quick.describe()))
     total = described["total"]
     runs = described["runs"]
@@ -340,12 +343,12 @@ def test_an_item_on_request_is_drawn_if_no_other_was_shipped(monkeypatch):
 
 
 def test_an_item_on_request_is_a_target_but_no_part_of_all() -> None:
-    usual = rules.Setup.read_or_exit({})
+    usual = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=false"})
     fewer = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=true"})
     item = fewer.plan.item("acid_engines")
     assert {*rules.files_of_items(usual)} - {*rules.files_of_items(fewer)} == {*rules.files_of(fewer, item).values()}
     only_its = {name for name in item.runs if fewer.plan.items_of(name) == [item.name]}
     assert only_its
     assert fewer.plan.runs == usual.plan.runs
-    assert {*fewer.plan.runs} - {*fewer.plan.default_runs} == only_its
-    assert fewer.plan.describe()["total"]["runs"] == len(usual.plan.runs) - len(only_its)
+    assert {*usual.plan.default_runs} - {*fewer.plan.default_runs} == only_its
+    assert fewer.plan.describe()["total"]["runs"] == len(usual.plan.default_runs) - len(only_its)

@@ -17,7 +17,7 @@ from unlocked.report import costs
 from unlocked.store.integrity import folder_of
 
 HEADER = "s\th:m:s\tmax_rss\tmax_vms\tmax_uss\tmax_pss\tio_in\tio_out\tmean_load\tcpu_time\n"
-FEW = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4"]
+FEW = ["acid.items.engines.on_request=false", "seeds=[0]", "acid.workers=[4]", "acid.largest=4"]
 TRAINING = 120.0  # seconds per run
 DRAWING = 6.0  # seconds to draw each item
 
@@ -45,13 +45,13 @@ def results(plan: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def test_shares_add_up_and_an_item_alone_costs_all_its_runs(plan: Plan, results: Path) -> None:
     """Every run counts once in the total, however many figures and tables use it. Drawing takes one core."""
     table = costs.table(plan, results)
-    read = [run for name, run in plan.runs.items() if plan.wanted_by[name]]
-    drawing = DRAWING * len(plan.items) / 60
+    read = [run for name, run in plan.default_runs.items() if plan.wanted_by[name]]
+    drawing = DRAWING * len(plan.default_items) / 60
     everything = table.loc["everything"]
     assert everything["share_minutes"] == pytest.approx(TRAINING * len(read) / 60 + drawing)
     assert everything["core_minutes"] == pytest.approx(TRAINING * sum(run.processes for run in read) / 60 + drawing)
     assert everything["memory_mb"] == 900
-    for name, item in plan.items.items():
+    for name, item in plan.default_items.items():
         row = table.loc[name]
         assert row["alone_minutes"] == pytest.approx((TRAINING * len(item.runs) + DRAWING) / 60)
         assert row["share_minutes"] <= row["alone_minutes"] + 1e-9
@@ -64,7 +64,7 @@ def test_the_command_prints_markdown(plan: Plan, results: Path, capsys: pytest.C
     """The table has one row per figure or table, and the total."""
     assert cli.main(["costs", "--set", *FEW, "--results", str(results)]) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert len(lines) == len(plan.items) + 3
+    assert len(lines) == len(plan.default_items) + 3
     assert lines[0].startswith("| item")
     assert lines[-1].startswith("| everything")
 

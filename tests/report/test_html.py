@@ -243,7 +243,7 @@ def test_provenance(sources: Sources, read: Reader) -> None:
     assert sum(row["Runs"] for row in tables["Code"]) == count
     assert tables["Data"] == [{"Data set": "digits", "Source": "a <b>source</b>", "SHA-256": "f" * 64, "Runs": count}]
     assert tables["Machine"][0]["Hardware"] == "Analytical Engine (cores 2, generation first, platform Linux)"
-    for text in (*sources.plan.runs, "not trained", "python 3.12.1, torch 2.11.0", "1234", "30.0 s", "734 MB"):
+    for text in (*sources.plan.default_runs, "not trained", "python 3.12.1, torch 2.11.0", "1234", "30.0 s", "734 MB"):
         assert text in read.text
 
 

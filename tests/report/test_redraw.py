@@ -64,24 +64,6 @@ def test_shipped_histories_give_the_shipped_numbers(
         assert made.read_bytes() == (FIGURES / made.relative_to(tmp_path)).read_bytes(), name
 
 
-def test_numbers_that_todays_figure_cannot_be_drawn_from(
-    plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """If an older version lacked a column that is needed now, the shipped files are kept and one line says so."""
-    item = plan.item("acid_figure_1")
-    shipped = tmp_path / "shipped"
-    known = item.stem(shipped, "reduced").parent
-    known.mkdir(parents=True)
-    for path in item.stem(FIGURES, "reduced").parent.glob("figure_1.*"):
-        shutil.copy(path, known)
-    shutil.copy(FIGURES / "reduced" / "runs.csv", shipped / "reduced")
-    pd.read_csv(known / "figure_1.csv").drop(columns="mean").to_csv(known / "figure_1.csv", index=False)
-    monkeypatch.setattr(redraw, "FIGURES", shipped)
-    made = redraw.build(item, plan, tmp_path / "results", tmp_path / "figures")
-    assert "acid_figure_1 stays as it was shipped: its numbers have no 'mean'" in capsys.readouterr().err
-    assert [path.read_bytes() for path in made] == [(known / path.name).read_bytes() for path in made]
-
-
 def test_from_histories_that_were_shipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One file with the histories of all runs is enough to compute the same numbers as from the records."""
     made = fake_sources(tmp_path / "there")

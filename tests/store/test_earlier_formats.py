@@ -44,7 +44,7 @@ def test_nothing_is_trained_again(tmp_path: Path) -> None:
     results = shutil.copytree(STORED / "0.1.0" / "results", tmp_path / "results")
     before = {path: path.read_bytes() for path in results.rglob("*") if path.is_file()}
     runs = [record.load(path).run for path in FOLDERS if "0.1.0" in path.parts and MEASURES_MORE not in path.name]
-    assert runner.train(runs, results) == []
+    assert runner.train([run for run in runs if run.get("study") != "auxiliary_cost"], results) == []  # it is gone
     assert {path: path.read_bytes() for path in results.rglob("*") if path.is_file()} == before
     table = public.load_all(results)
     assert {name for name in table["run_id"] if MEASURES_MORE not in name} == {run.id for run in runs}

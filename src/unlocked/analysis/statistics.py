@@ -32,6 +32,7 @@ from unlocked.items import measures
 from unlocked.items.cell import matches
 from unlocked.items.frames import Frames
 from unlocked.papers.acid import cluster
+from unlocked.papers.acid.items.methods import chi
 from unlocked.papers.acid.items.paper_tables import count_accelerated, count_synchronous
 from unlocked.papers.run import Run
 from unlocked.registry import name_of
@@ -42,7 +43,6 @@ ROUNDING = 1e-12  # least error of a fit: an exact power has none, by which a t 
 Settings = Mapping[str, Any]  # values by dotted name
 Key = TypeVar("Key")
 Function = TypeVar("Function", bound=Callable[..., Any])
-chi = functools.cache(lambda graph, n: topology.chi(topology.build(graph, n)))  # slow: eigenvalues of an n x n matrix
 _minutes = functools.cache(cluster.compute_minutes)
 
 

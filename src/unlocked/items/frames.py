@@ -100,10 +100,6 @@ class Frames:
         """Return the history of one metric, without the values of single workers or blocks."""
         return self.history[(self.history["metric"] == metric) & (self.history["index"] == -1)]
 
-    def parts(self, *names: str) -> pd.DataFrame:
-        """Return the history with the parts of metric names such as `a/b/c` in additional columns, named by `names`."""
-        return self.history.join(self.history["metric"].str.split("/", expand=True).set_axis(list(names), axis=1))
-
     def curve(self, metric: str, by: Sequence[str], x: str = "epoch") -> pd.DataFrame:
         """Return a metric over time for every group of runs, with the mean and the range over the runs.
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from unlocked._utils.console import say
-from unlocked.errors import DataError, SettingError
+from unlocked.errors import DataError, RemovedSettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.settings import Settings, dotted, flatten, names, nest, specs
@@ -23,7 +23,6 @@ from unlocked.settings import Settings, dotted, flatten, names, nest, specs
 FORMAT = 2  # current format of checkpoints, tables of runs, settings files and chosen learning rates
 RECORD_FORMAT = 4  # current format of the summaries of records; 3 added the pieces of their code, 4 their legs
 SCALE_FORMAT = 3  # current format of scale files; since 3, the numbers of figures and tables are the papers' own
-SINCE = "was removed in 0.2.0, see CHANGELOG.md"
 
 # In 0.1.0 every run of a paper had all of the paper's settings, and both papers had the same settings in these groups.
 GROUPS = ("data.", "model.", "optim.", "evaluation.", "runtime.")
@@ -102,10 +101,6 @@ class NewerFormatError(DataError):
     """Raised for data that a later version has stored."""
 
 
-class RemovedSettingError(SettingError):
-    """Raised for a removed setting, or value, that had an effect in an earlier release."""
-
-
 def check_format(values: Mapping[str, Any], where: Path | str, newest: int = FORMAT) -> dict[str, Any]:
     """Return a stored mapping without its `format` entry. Raises `NewerFormatError` for an unknown format."""
     number = values.get("format", 1)
@@ -143,7 +138,7 @@ def refuse_removed(kind: type[Run], flat: Mapping[str, Any]) -> None:
         if not gone and value in REMOVED_VALUES.get(key, ()) and key in dotted(kind):
             gone = value not in (dict(names(kind))[key].rule.allowed() or ())
         if gone:
-            raise RemovedSettingError(key, value, SINCE)
+            raise RemovedSettingError(key, value)
 
 
 def renumber_items(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -185,6 +180,12 @@ def _renumber_references(value: Any) -> Any:
 def is_removed_item(paper: str, name: str) -> bool:
     """Return whether a figure or table existed in an earlier release, and is gone."""
     return name in REMOVED_ITEMS.get(paper, ()) or name in [FORMER + number for number in RENUMBERED.get(paper, ())]
+
+
+def refuse_removed_item(name: str) -> None:
+    """Raise `RemovedSettingError` for the target of a figure or table that is gone, e.g. `acid_ring_curves`."""
+    if any(name == f"{paper}_{item}" for paper, items in REMOVED_ITEMS.items() for item in items):
+        raise RemovedSettingError("item", name)
 
 
 def upgrade_values(path: Path, rows: Iterable[tuple[int, dict[str, str]]]) -> list[tuple[int, dict[str, str]]]:

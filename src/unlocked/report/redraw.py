@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import pkgutil
-import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -57,10 +56,7 @@ def _draw_numbers(item: Item, sources: Sources, path: Path, figures: Path) -> li
     numbers = output.read_numbers(path)
     if item.paper == CLAIMS:
         numbers = _judge_completed(numbers, known_runs(item, sources), context)
-    try:
-        made = from_files(item, replace(context, numbers=numbers), path)
-    except KeyError as error:
-        return as_shipped(stem, item, figures, str(error))
+    made = from_files(item, replace(context, numbers=numbers), path)
     return output.save(made, figures / stem, context)
 
 
@@ -109,37 +105,9 @@ def from_files(item: Item, context: Context, path: Path) -> output.Figure | Tabl
     assert context.numbers is not None
     function = pkgutil.resolve_name(item.config.build)
     if output.draws_numbers(function):
-        known = replace(context, numbers=with_lost(context.numbers, context.frames.runs))
-        made: output.Figure | Table = function(known)
-        return replace(made, numbers=context.numbers)
+        made: output.Figure | Table = function(context)
+        return made
     if item.config.kind == "table":
         about = json.loads(path.with_suffix(".json").read_text(encoding="utf-8"))
         return replace(Table.from_json(about["table"]), numbers=context.numbers)
     raise DataError(f"{item.name}: its runs were not shipped, and {item.config.build} draws nothing without them")
-
-
-def with_lost(numbers: pd.DataFrame, runs: pd.DataFrame) -> pd.DataFrame:
-    """Add the number of diverged runs to the numbers of a curve, from the table of runs.
-
-    Earlier versions did not store it in the CSV file.
-    """
-    by = [name for name in numbers if name in runs and name not in ("epoch", "step", "runs")]
-    if not {"metric", "step", *by} <= {*numbers} or "diverged" in numbers or not by:
-        return numbers
-    lost = runs.groupby(by, dropna=False)["diverged"].sum().reset_index()
-    return numbers.merge(lost, how="left", on=by).fillna({"diverged": 0})
-
-
-def as_shipped(stem: Path, item: Item, figures: Path, lacks: str) -> list[Path]:
-    """Copy the item's shipped files unchanged, because its numbers are not enough for the current figure.
-
-    `lacks` is the name of the missing column.
-    """
-    say(f"{item.name} stays as it was shipped: its numbers have no {lacks}")
-    found = [figures / stem.with_suffix(f".{suffix}") for suffix in item.suffixes]
-    for path in found:
-        shipped_one = FIGURES / path.relative_to(figures)
-        if shipped_one.resolve() != path.resolve():
-            path.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(shipped_one, path)
-    return found

@@ -14,11 +14,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
-from unlocked.errors import DataError, SettingError
+from unlocked.errors import DataError, RemovedSettingError, SettingError
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
 from unlocked.planning._shipped import UNFINISHED
-from unlocked.planning.migrations import RemovedSettingError, check_format
+from unlocked.planning.migrations import check_format
 from unlocked.settings import setting
 
 if TYPE_CHECKING:

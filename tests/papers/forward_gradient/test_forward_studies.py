@@ -1,4 +1,4 @@
-"""Tests the studies of forward gradients: results agree with known values, and a stopped study can be continued."""
+"""Tests the study of the estimator's error: results agree with known values, and a stopped study can be continued."""
 
 from __future__ import annotations
 
@@ -11,52 +11,6 @@ from comparison import assert_survives_stops
 from papers.forward_gradient.runs import digits, recorded, tiny
 from unlocked.papers.forward_gradient import estimator_error, network
 from unlocked.papers.forward_gradient.estimator_error import EstimatorError
-
-
-@pytest.mark.parametrize("name", ["resnet18_8", "resnet18_2"])
-def test_auxiliary_costs_are_those_of_the_nets(tmp_path: Path, name: str) -> None:
-    """The parameters are counted as in the run's own networks.
-
-    Each weight of a linear layer or convolution costs at least one FLOP.
-    """
-    run = tiny(study="auxiliary_cost", model__name=name)
-    found = recorded(run, tmp_path)
-
-    def counts(modules: object) -> list[int]:
-        return [sum(p.numel() for p in module.parameters()) for module in modules]
-
-    assert found.values("parameters/blocks").tolist() == counts(network.build(run, digits()).blocks)
-    for kind in ("cnn", "mlp", "linear", "copy"):
-        heads = network.auxiliaries(run, digits(), kind, run.seed)[:-1]
-        assert found.values(f"parameters/{kind}").tolist() == counts(heads)
-        weights = [sum(p.numel() for p in head.parameters() if p.dim() > 1) for head in heads]
-        assert (found.values(f"flops/{kind}").to_numpy() >= weights).all()
-    assert found.summary["counts"] == {"gradients": 0}
-
-
-def test_one_pass_is_wrong_under_batch_statistics_alone(tmp_path: Path) -> None:
-    """Per-sample coefficients from one pass are wrong with batch statistics, and exact to rounding otherwise.
-
-    Their sum over the batch is always exact.
-    """
-    found = recorded(tiny(study="batchnorm_coupling"), tmp_path)
-    assert found.values("per_sample_error/batch_statistics").min() > 0.05
-    for case in ("running_statistics", "group_norm"):
-        assert found.values(f"per_sample_error/{case}").max() < 1e-10
-    for case in ("batch_statistics", "running_statistics", "group_norm"):
-        assert found.values(f"batch_level_error/{case}").max() < 1e-9
-
-
-def test_forward_mode_keeps_less_than_backpropagation(tmp_path: Path) -> None:
-    """The peak memory of a Jacobian-vector product lies between those of the forward pass and of backpropagation.
-
-    All three are measured from the first block to the loss.
-    """
-    metrics = recorded(tiny(study="forward_mode_cost", model__width=0.25), tmp_path).summary["metrics"]
-    assert metrics["bytes/forward/0"] < metrics["bytes/jvp/0"] < metrics["bytes/backpropagation/0"]
-    assert all(value > 0 for value in metrics.values())
-    assert metrics["bytes/jvp/0"] < metrics["bytes/tangents/0"] < 16 * metrics["bytes/jvp/0"]
-    assert len(metrics) == 8 * (3 * 2 + 1)
 
 
 def test_estimator_error_is_measured_at_both_ends(tmp_path: Path) -> None:
@@ -97,4 +51,4 @@ def test_the_error_of_random_guesses_in_closed_form_is_that_of_many() -> None:
 
 
 def test_a_stopped_study_continues(tmp_path: Path) -> None:
-    assert_survives_stops(tiny(study="batchnorm_coupling"), digits(), tmp_path, stops=1)
+    assert_survives_stops(tiny(study="estimator_error", model__name="resnet18_2"), digits(), tmp_path, stops=1)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from unlocked.errors import choose
+from unlocked.errors import RemovedSettingError, choose
 from unlocked.gossip.rules import RULES
 from unlocked.papers.acid import settings as runs
 from unlocked.papers.acid import study_settings as studies
@@ -29,13 +29,13 @@ KINDS: dict[tuple[str, str, str], type[AcidRun]] = {  # by study, engine and met
     ("averaging", "virtual", "acid"): studies.AveragingAcid,
     ("quadratic", "virtual", "baseline"): studies.QuadraticBaseline,
     ("quadratic", "virtual", "acid"): studies.QuadraticAcid,
-    ("sharpness", "virtual", "baseline"): studies.SharpnessBaseline,
-    ("sharpness", "virtual", "acid"): studies.SharpnessAcid,
 }
 
 
 def kind_of(settings: Mapping[str, Any]) -> type[AcidRun]:
     """Return the kind of run with this `study`, `engine` and `method`, or raise `SettingError` if there is none."""
+    if settings.get("study") == "sharpness":
+        raise RemovedSettingError("study", "sharpness")
     study = choose("study", settings.get("study", "training"), dict.fromkeys(key[0] for key in KINDS))
     engine = settings.get("engine", "virtual")
     choose("engine", engine, dict.fromkeys(key[1] for key in KINDS if key[0] == study))

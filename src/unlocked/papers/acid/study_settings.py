@@ -1,4 +1,4 @@
-"""Settings of the A²CiD² studies: averaging without gradients, a quadratic problem, and the curvature of the loss."""
+"""Settings of the A²CiD² studies: averaging without gradients, and a quadratic problem."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import ClassVar
 
 from unlocked.gossip.clock import Clock
 from unlocked.gossip.schedule import PAIRINGS
-from unlocked.papers.acid.settings import AcidRun, Baseline, Evaluation, Gossip, Momentum, bookkeeping
-from unlocked.papers.run import MOST, PROCESS_MB, CostEstimate, Points
+from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum, bookkeeping
+from unlocked.papers.run import PROCESS_MB, CostEstimate, Points
 from unlocked.settings import Settings, inside, setting
 
 STUDY_EVENT = 3.0e-5  # seconds per event
@@ -122,38 +122,3 @@ class QuadraticBaseline(AveragingBaseline):
 @dataclass(frozen=True)
 class QuadraticAcid(Momentum, QuadraticBaseline):
     """The quadratic problem with momentum."""
-
-
-HESSIAN_PASSES = 30  # cost of one eigenvalue, in forward passes over its images
-
-
-@dataclass(frozen=True)
-class SharpnessEvaluation(Evaluation):
-    """The usual evaluation, and measurements of the largest eigenvalue of the loss's Hessian."""
-
-    sharpness: int = setting(
-        512, "training images on which the largest eigenvalue of the loss's Hessian is measured", least=1, most=MOST
-    )
-    sharpness_workers: int = setting(
-        8, "workers for which this eigenvalue is measured, besides their average", least=0, most=MOST
-    )
-
-
-@dataclass(frozen=True)
-class SharpnessBaseline(Baseline):
-    """Gossip without momentum, with measurements of the loss's curvature."""
-
-    trainer: ClassVar[str] = "unlocked.papers.acid.sharpness.SharpnessTraining"
-    study: str = setting("sharpness", "a training that measures the curvature of the loss", names=("sharpness",))
-    evaluation: SharpnessEvaluation = setting(SharpnessEvaluation(), "what is measured")
-
-    @property
-    def evaluated_images(self) -> int:
-        points = min(self.evaluation.points, self.total_gradients) + 1
-        places = min(self.evaluation.sharpness_workers, self.workers) + 1
-        return super().evaluated_images + HESSIAN_PASSES * points * places * self.evaluation.sharpness
-
-
-@dataclass(frozen=True)
-class SharpnessAcid(Momentum, SharpnessBaseline):
-    """Gossip with momentum, with measurements of the loss's curvature."""

@@ -5,6 +5,8 @@ The name of a metric says what is compared, as `metric/guess/space`. Its values 
 
 from __future__ import annotations
 
+from typing import Any
+
 import torch
 from torch import Tensor
 
@@ -16,11 +18,11 @@ from unlocked.papers.base import Measurement
 from unlocked.papers.forward_gradient import network
 from unlocked.papers.forward_gradient import study_settings as settings
 from unlocked.papers.forward_gradient.network import Net
-from unlocked.papers.forward_gradient.studies import Metrics, first_batch
 from unlocked.papers.forward_gradient.training import ForwardTraining
 from unlocked.vision.data.splits import Dataset
 
 SPACES = {"weight": ("weight", True), "weight_per_sample": ("weight", False), "activity": ("activity", False)}
+Metrics = dict[str, Any]
 DRAWS = 64  # random guesses in the activities over which the error is averaged
 FEW = 4  # limit on random guesses in every sample's weights, which are slow to draw
 
@@ -58,7 +60,8 @@ class Comparison:
         self.run = run
         self.net = net
         self.step = step
-        self.batch = first_batch(run, data)
+        order = seeding.generator(run.seed, "study").permutation(len(data.train))
+        self.batch = data.train.batch(order[: run.optim.batch_size])  # not augmented
         anew = seeding.integer(run.seed, "ntk of the error study", step)
         self.heads = {
             "local": net.auxiliaries,

@@ -60,7 +60,7 @@ class Net(nn.Module):
         return torch.stack(scores + of_probes)
 
 
-def build(run: ForwardRun, data: Dataset, norm: str = "batch") -> Net:
+def build(run: ForwardRun, data: Dataset) -> Net:
     """Build the net of a run on its device, initialised from the run's seed.
 
     Blocks, auxiliary nets and guess nets are seeded separately, so methods with the same seed start from the same
@@ -69,11 +69,11 @@ def build(run: ForwardRun, data: Dataset, norm: str = "batch") -> Net:
     own = None
     probes = None
     if isinstance(run, Trained) and run.probes:
-        probes = auxiliaries(run, data, run.probes, run.seed, norm)[:-1]
+        probes = auxiliaries(run, data, run.probes, run.seed)[:-1]
     if isinstance(run, Trained) and run.method.has_guess_nets:
-        own = auxiliaries(run, data, run.heads, seeding.integer(run.seed, "guess auxiliaries"), norm)
-    body = _blocks(run, data, norm).modules.to(run.runtime.device)
-    net = Net(body, auxiliaries(run, data, run.heads, run.seed, norm), own, probes)
+        own = auxiliaries(run, data, run.heads, seeding.integer(run.seed, "guess auxiliaries"))
+    body = _blocks(run, data).modules.to(run.runtime.device)
+    net = Net(body, auxiliaries(run, data, run.heads, run.seed), own, probes)
     if isinstance(run, Trained) and run.method.of_guess.takes_block:
         net.guess_states = GuessStates(len(body))
     return net
@@ -95,22 +95,22 @@ def is_channels_last(run: Trained) -> bool:
     return run.runtime.channels_last and not has_users_code(run)
 
 
-def auxiliaries(run: ForwardRun, data: Dataset, name: str, seed: int, norm: str = "batch") -> nn.ModuleList:
+def auxiliaries(run: ForwardRun, data: Dataset, name: str, seed: int) -> nn.ModuleList:
     """Build the auxiliary nets of kind `name` for the run's blocks, and the classifier, on the run's device.
 
     `seed` is the seed of their initial weights.
     """
     released = run.model.auxiliaries == "as_released"
     options: dict[str, Any] = {"released": released, "width": run.model.auxiliary_width, "size": data.size}
-    drawn = auxiliary.build_all(name, _blocks(run, data, norm), classes=data.classes, seed=seed, **options)
+    drawn = auxiliary.build_all(name, _blocks(run, data), classes=data.classes, seed=seed, **options)
     return drawn.to(run.runtime.device)
 
 
-def _blocks(run: ForwardRun, data: Dataset, norm: str) -> blocks.Blocks:
+def _blocks(run: ForwardRun, data: Dataset) -> blocks.Blocks:
     model = run.model
     seed = run.seed
     options: dict[str, Any] = {"width": model.width, "init": model.init, "stem": model.stem}
-    return blocks.build(model.name, channels=data.channels, norm=norm, seed=seed, **options)
+    return blocks.build(model.name, channels=data.channels, seed=seed, **options)
 
 
 def execute_as_set_(net: Net, run: Trained) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from unlocked.errors import SettingError, choose
+from unlocked.errors import RemovedSettingError, SettingError, choose
 from unlocked.forward_gradient.method import Method
 from unlocked.papers.forward_gradient.settings import (
     Backpropagation,
@@ -20,7 +20,7 @@ from unlocked.papers.forward_gradient.settings import (
     LocalLearning,
     LocalNoise,
 )
-from unlocked.papers.forward_gradient.study_settings import STUDIES, EstimatorError, FreshNetStudy
+from unlocked.papers.forward_gradient.study_settings import EstimatorError
 from unlocked.papers.run import Paper, PaperScale
 from unlocked.settings import Settings, flatten, setting
 
@@ -29,9 +29,11 @@ OTHER_DATA = ("imagenet32", "cifar100", "fashion_mnist", "imagenette")  # the pa
 
 def kind_of(settings: Mapping[str, Any]) -> type[ForwardRun]:
     """Return the class of runs that the settings `study`, `target` and `guess` select."""
-    study = choose("study", settings.get("study", "training"), ["training", *STUDIES])
-    if study != "training":
-        return STUDIES[study]
+    study = settings.get("study", "training")
+    if study in ("forward_mode_cost", "batchnorm_coupling", "auxiliary_cost"):
+        raise RemovedSettingError("study", study)
+    if choose("study", study, ["training", "estimator_error"]) == "estimator_error":
+        return EstimatorError
     method = Method(settings.get("target", "global"), settings.get("guess", "local"))
     if not method.is_projected:
         return {"target": Backpropagation, "nothing": FrozenBlocks}.get(method.of_guess.source, LocalLearning)
@@ -48,7 +50,6 @@ KINDS: tuple[type[ForwardRun], ...] = (
     LocalNoise,
     HeadGuess,
     EstimatorError,
-    FreshNetStudy,
 )
 
 

@@ -16,7 +16,6 @@ from unlocked.vision.auxiliary import HIDDEN
 
 SPACES = {"activity": "activities", "weight": "weights"}
 SEEDS_NOTE = "Mean ± standard deviation over seeds; –: not run at this scale."
-FROZEN_NOTE = "Frozen blocks (control): only the last block and the classifier are trained, other blocks not."
 CORNER = "test (training) accuracy, %"
 ACCURACY = mean_deviation("test_accuracy", beside="train_accuracy")
 ACCURACIES = ("test_accuracy", "train_accuracy", "best_test_accuracy")
@@ -66,12 +65,6 @@ def under_every(numbers: pd.DataFrame, column: str, values: Iterable[str]) -> pd
     return pd.concat(parts).set_index("method").loc[numbers["method"].unique()].reset_index()
 
 
-def notes_of(context: Context, frames: Frames, *own: str) -> tuple[str, ...]:
-    """Return the notes below a table of these methods."""
-    control = [FROZEN_NOTE] if "frozen" in frames.values("guess") else []
-    return SEEDS_NOTE, *own, *control, context.learning_rates(frames, "method")
-
-
 def auxiliary_width(context: Context) -> Table:
     frames = by_method(context.frames)
     width = frames.column("model.auxiliary_width").astype(float).fillna(frames.runs["model.width"])
@@ -79,6 +72,6 @@ def auxiliary_width(context: Context) -> Table:
     frames = frames.assign(channels=channels.map(lambda count: "none" if pd.isna(count) else f"{count:.0f}"))
     numbers = frames.summary(["method", "target", "guess", "space", "averaged", "channels"], *ACCURACIES)
     shown = under_every(numbers, "channels", [f"{count:.0f}" for count in sorted(channels.dropna().unique())])
-    notes = notes_of(context, frames, "Backpropagation uses no auxiliary net.")
+    notes = SEEDS_NOTE, "Backpropagation uses no auxiliary net.", context.learning_rates(frames, "method")
     cells = {"{channels} hidden channels": ACCURACY}
     return tabulate(shown, "{method}", cells, corner=CORNER, notes=notes, numbers=numbers)
