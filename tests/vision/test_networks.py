@@ -11,7 +11,7 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from unlocked.errors import SettingError
 from unlocked.vision import auxiliary, blocks, models, networks
-from unlocked.vision.networks import AUXILIARIES, IN_BLOCKS, NETWORKS, Cost, list_networks
+from unlocked.vision.networks import HEADS, IN_BLOCKS, NETWORKS, Cost, list_networks
 
 KEPT = (nn.Conv2d, nn.BatchNorm2d, nn.GroupNorm, nn.MaxPool2d, nn.AdaptiveAvgPool2d, nn.Linear)
 SHAPE = ("classes", "channels", "size", "width")
@@ -53,11 +53,11 @@ def test_costs_of_whole_nets(name: str, shape: tuple) -> None:
     assert_close(networks.cost(name, **settings), [real])
 
 
-@pytest.mark.parametrize("kind", AUXILIARIES)
+@pytest.mark.parametrize("kind", HEADS)
 @pytest.mark.parametrize("name", IN_BLOCKS)
 def test_costs_of_nets_in_blocks(name: str, kind: str) -> None:
     """Each shape meets each net and each kind of auxiliary net."""
-    first = ([*AUXILIARIES].index(kind) + [*IN_BLOCKS].index(name)) % 3
+    first = ([*HEADS].index(kind) + [*IN_BLOCKS].index(name)) % 3
     for shape in IN_BLOCKS_SHAPES[first::3]:
         assert_costs_of_blocks(name, kind, shape)
 

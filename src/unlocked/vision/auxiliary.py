@@ -139,20 +139,6 @@ def classifier(channels: int, classes: int, norm: str = "batch", pixels: int = 1
     return nn.Sequential(normalisation(norm, channels), nn.AdaptiveAvgPool2d(pixels), nn.Flatten(), linear)
 
 
-def counts(module: nn.Module, input_shape: Sequence[int]) -> tuple[int, int]:
-    """Return the number of trainable parameters of a module on the CPU, and the FLOPs of one sample's forward pass.
-
-    `input_shape` is the shape of one sample without the batch dimension: (channels, height, width). FLOPs are counted
-    by `fvcore` in evaluation mode: one per multiply-add, none for ReLU and additions.
-    """
-    from fvcore.nn import FlopCountAnalysis
-
-    with torch.no_grad():
-        analysis = FlopCountAnalysis(copy.deepcopy(module).eval(), torch.zeros(1, *input_shape))
-        flops = analysis.unsupported_ops_warnings(False).uncalled_modules_warnings(False).total()
-    return sum(p.numel() for p in module.parameters() if p.requires_grad), int(flops)
-
-
 def _linear(channels: int, classes: int, norm: str) -> nn.Module:
     return classifier(channels, classes, norm, pixels=2)
 

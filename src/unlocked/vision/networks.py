@@ -109,7 +109,6 @@ FIRST_LAYERS = {
         "resnet18_2": Law(dense=524e3, units=512),
     },
 }
-AUXILIARIES = tuple(HEADS)
 STEMS = {"small": 1, "original": 4}  # their strides: of a 3×3 convolution, and of a 7×7 convolution with max pooling
 VARIANTS = ("default", "as_released")  # of details; as_released: as in the released code of the forward gradients paper
 
