@@ -1,21 +1,27 @@
 """What the ranks of `test_stage.py` do. Each function runs in a process of its own, in a group that it is given."""
 
+import collections
 import contextlib
+import copy
 import functools
 import io
+import itertools
 import os
+import random
 import runpy
 import sys
 import threading
 from pathlib import Path
 
+import numpy as np
 import pytest
 import torch
 import torch.distributed as dist
 from torch import nn
+from torch.nn.functional import cross_entropy
 
 from unlocked.errors import MachineError, SettingError
-from unlocked.forward_gradient import ForwardGradient, Method, Stage, split
+from unlocked.forward_gradient import ForwardGradient, Guess, Method, Stage, guesses, heads, split
 
 LOCAL = Method("local", "local")
 METHODS = {
@@ -91,6 +97,173 @@ def train_all_methods():
     return states
 
 
+Mixed = collections.namedtuple("Mixed", "first second share")
+
+
+def mixed_loss(logits, labels):
+    first, second, share = labels if isinstance(labels, Mixed) else (labels, labels, 1)
+    return share * cross_entropy(logits, first) + (1 - share) * cross_entropy(logits, second)
+
+
+WALKS = [
+    lambda batches: batches,
+    list,
+    lambda batches: itertools.islice(batches, 2, None, 2),
+    lambda batches: (batch for _, batch in zip(range(3), batches, strict=False)),
+    lambda batches: (later for _, later in itertools.pairwise(batches)),
+    lambda batches: (batch for batch in batches if batch[0].sum() > 0),
+]
+STEPS = [
+    lambda net, x, y: net.backward(x, y),
+    lambda net, x, y: None,
+    lambda net, x, y: net.backward(x.flip(1) / 2, (y + 1) % 3),
+    lambda net, x, y: [net.backward(x[part], y[part], accumulate=True) for part in (slice(4), slice(4, None))],
+    lambda net, x, y: net.backward(0.75 * x + 0.25 * x.flip(0), Mixed(y, y.flip(0), np.float64(0.75))),
+    lambda net, x, y: net.predict(x) if isinstance(net, Stage) else net(x),
+]
+LOOPS = 16
+
+
+def run_loop(number):
+    """Return the weights after a generated loop, which runs in generated stages if there are ranks."""
+    draws = random.Random(number)
+    method = draws.choice([*METHODS.values()])
+    bounds = [0, *sorted(draws.sample([1, 2, 3], 2)), 4]
+    _, blocks, auxiliaries = build()
+    with contextlib.ExitStack() as stack:
+        if dist.is_initialized():
+            mine = slice(*bounds[dist.get_rank() :][:2])
+            net = Stage(blocks[mine], auxiliaries[mine], method, mixed_loss, make_noise(), queue=1 + number % 2)
+            stack.enter_context(net)
+        else:
+            net = ForwardGradient(blocks, auxiliaries, method, mixed_loss, make_noise())
+        optimizer = torch.optim.SGD(net.parameters(), 0.01, 0.9)
+        for _ in range(3):
+            loader = make_batches()[2:8]
+            for batch in draws.choice(WALKS)(net.receive(loader) if isinstance(net, Stage) else loader):
+                if draws.random() < 0.15:
+                    break
+                draws.choice(STEPS)(net, *batch)
+                optimizer.step()
+        return net.gather_state_dict() if isinstance(net, Stage) else dict(net.state_dict())
+
+
+def run_loops():
+    return [run_loop(number) for number in range(LOOPS)]
+
+
+def run_unlike_loops():
+    try:
+        with make_stage() as stage:
+            for step, batch in enumerate(stage.receive(make_batches())):
+                if step or dist.get_rank():
+                    stage.backward(*batch)
+    except MachineError:
+        return stage.last is None
+    return None
+
+
+def divide():
+    """Return for generated divisions whether they are right, and whether they are accepted."""
+    draws = random.Random(0)
+    shares = [range(start, stop) for start, stop in itertools.combinations(range(5), 2)]
+    outcomes = []
+    for division, with_model in itertools.product(itertools.product(shares, repeat=2), (False, True)):
+        model, blocks, auxiliaries = build()
+        is_tied, is_frozen = draws.random() < 0.3, draws.random() < 0.5
+        if is_tied:
+            model[3].tied = model[0][0].weight.requires_grad_(not is_frozen)
+            blocks, auxiliaries[-1] = split(model, at=[1, 2, 3, 4])
+        mine = [[parts[k] for k in division[dist.get_rank()]] for parts in (blocks, auxiliaries)]
+        is_right = [*division[0], *division[1]] == [0, 1, 2, 3] and (is_frozen or not is_tied)
+        try:
+            Stage(*mine, LOCAL, model=model if with_model else None).close()
+            outcomes.append((is_right, True))
+        except SettingError:
+            outcomes.append((is_right, False))
+    return outcomes
+
+
+class Masked(nn.Module):
+    """Makes one mask itself, and is given another."""
+
+    def __init__(self):
+        super().__init__()
+        self.embedding = nn.Embedding(9, 4)
+        self.layers = nn.ModuleList(nn.TransformerEncoderLayer(4, 2, 8, 0, batch_first=True) for _ in range(2))
+        self.last = nn.Linear(4, 3)
+
+    def forward(self, numbers, attention_mask):
+        is_even = (numbers % 2 == 0).unsqueeze(-1)
+        features = self.embedding(numbers)
+        for layer in self.layers:
+            features = layer(features, src_key_padding_mask=attention_mask == 0)
+        return self.last((features * is_even).sum(1))
+
+
+def train_masked(name):
+    """Return the weights after training on padded batches, in two stages if there are ranks."""
+    torch.manual_seed(0)
+    loader = []
+    for tokens in (5, 5, 7):
+        mask = torch.arange(tokens) < torch.randint(1, tokens, (4, 1))
+        loader.append({"inputs": torch.randint(9, (4, tokens)), "attention_mask": mask, "labels": torch.arange(4) % 3})
+    blocks, classifier = split(Masked().double(), ["layers.1", "last"])
+    auxiliaries = [*heads.linear(heads.shapes(blocks, **loader[0]), 3), classifier]
+    with contextlib.ExitStack() as stack:
+        if dist.is_initialized():
+            mine = slice(dist.get_rank(), dist.get_rank() + 1)
+            net = stack.enter_context(Stage(blocks[mine], auxiliaries[mine], METHODS[name]))
+            loader = net.receive(loader)
+        else:
+            net = ForwardGradient(blocks, auxiliaries, METHODS[name])
+        optimizer = torch.optim.SGD(net.parameters(), 0.1)
+        for batch in loader:
+            net.backward(**batch)
+            optimizer.step()
+        return net.gather_state_dict() if dist.is_initialized() else dict(net.state_dict())
+
+
+def refuse_hidden(case):
+    """Return whether a stage is refused that has a loss that learns, or reads a module of another stage."""
+    _, blocks, auxiliaries = build()
+    mine = slice(2 * dist.get_rank(), 2 * dist.get_rank() + 2)
+    blocks[2].source = [blocks[0]] if case == "module" else []
+    try:
+        Stage(blocks[mine], auxiliaries[mine], LOCAL, nn.Bilinear(3, 3, 1) if case == "loss" else mixed_loss)
+    except (SettingError, MachineError) as error:
+        return "SettingError" in f"{error!r}"
+    return False
+
+
+def count_steps(gradient, block):
+    block.state["steps"] = block.state.get("steps", block.index) + 1
+    return gradient
+
+
+def use_as_module():
+    """Copy, pickle and load a stage. Returns its keys, and the gathered state."""
+    guesses.register(Guess("counting", function=count_steps, trains_heads=True, takes_block=True))
+    method = Method("local", "counting")
+    with make_stage(method) as stage:
+        # The release numbered the blocks of every stage from 0, as a `ForwardGradient` of them does.
+        earlier = ForwardGradient(*copy.deepcopy(([*stage.blocks], [*stage.auxiliaries])), method)
+        for parameter in earlier.parameters():
+            nn.init.normal_(parameter)
+        earlier.guess_states.states[0]["steps"] = 100
+        stage.load_state_dict(earlier.state_dict())
+        assert all(map(torch.equal, stage.parameters(), earlier.parameters()))
+        twin = copy.deepcopy(stage)
+        train(twin, 1)
+        assert all(map(torch.equal, stage.parameters(), earlier.parameters()))
+        twin.noise = None  # a local function
+        torch.save(twin, file := io.BytesIO())
+        stage.load_state_dict(torch.load(io.BytesIO(file.getvalue()), weights_only=False).state_dict())
+        assert all(map(torch.equal, stage.parameters(), twin.parameters()))
+        assert {*dict(stage.named_parameters())} <= {*stage.state_dict()}
+        return [*stage.state_dict()], stage.gather_state_dict()
+
+
 def resume_and_predict():
     with make_stage() as stage:
         torch.save([train(stage, 1).state_dict(), stage.state_dict()], file := io.BytesIO())
@@ -107,17 +280,18 @@ def follow_dropout():
     """Return the block's estimate along a guess, and its true gradient for the masks that the stages have used."""
     torch.manual_seed(0)
     blocks = [nn.Sequential(nn.Linear(4, 4), nn.Dropout(0.3)).double() for _ in range(2)]
-    heads = [nn.Linear(4, 3).double() for _ in blocks]
+    auxiliaries = [nn.Linear(4, 3).double() for _ in blocks]
     rank, (inputs, labels) = dist.get_rank(), make_batches()[0]
     method = Method("global", "random", per_block=True, space="weight", mode="forward_mode")
-    with Stage([blocks[rank]], [heads[rank]], method, noise=lambda shape, *_: torch.ones(shape).double()) as stage:
+    with Stage([blocks[rank]], [auxiliaries[rank]], method, noise=lambda shape, *_: inputs.new_ones(shape)) as stage:
         for batch in stage.receive([(inputs, labels)]):
             torch.manual_seed(rank)
             stage.backward(*batch)
     for seed, block in enumerate(blocks):
         torch.manual_seed(seed)
         inputs = block(inputs)
-    gradients = torch.autograd.grad(nn.functional.cross_entropy(heads[1](inputs), labels), [*blocks[0].parameters()])
+    loss = cross_entropy(auxiliaries[1](inputs), labels)
+    gradients = torch.autograd.grad(loss, [*blocks[0].parameters()])
     return blocks[rank][0].bias.grad[0], sum(gradient.sum() for gradient in gradients)
 
 

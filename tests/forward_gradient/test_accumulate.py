@@ -65,13 +65,38 @@ def test_another_loss_keeps_its_gradient(guess: str) -> None:
     assert torch.equal(net.auxiliaries[0].weight.grad, expected)
 
 
-def test_what_is_no_estimate_is_said() -> None:
-    """It warns of a backward pass through the scores, and of inputs that expect a gradient."""
+@pytest.mark.parametrize("training", [True, False])
+def test_training_through_the_logits_is_refused(training: bool) -> None:
+    """Gradients that are asked for by name, as for adversarial examples, train nothing and are allowed."""
     net, inputs, labels = a_net()
-    with pytest.warns(UserWarning, match=r"is backpropagation; net\(inputs, labels\).backward\(\) gives the estimate"):
-        nn.functional.cross_entropy(net(inputs), labels).backward()
-    with pytest.warns(UserWarning, match="no gradient goes back to the inputs"):
-        net.backward(inputs.clone().requires_grad_(), labels)
+    with pytest.raises(SettingError, match="backpropagation"):
+        nn.functional.cross_entropy(net.train(training)(inputs), labels).backward()
+    assert not gradients(net)
+    plain = nn.Sequential(*net.blocks, net.auxiliaries[-1])
+    inputs.requires_grad_()
+    torch.testing.assert_close(*(torch.autograd.grad(one(inputs).sum(), inputs) for one in (net, plain)))
+    with pytest.raises(SettingError, match=r"inputs\.requires_grad"):
+        net.backward(inputs, labels)
+    net, inputs, labels = a_net(Method("global", "global"))
+    net(inputs).sum().backward()
+    assert gradients(net)
+
+
+@pytest.mark.parametrize("fused", [False, True])
+def test_an_optimiser_that_leaves_out_the_auxiliary_nets_is_refused(fused: bool) -> None:
+    def train(net: ForwardGradient, parameters: list[Tensor]) -> None:
+        optimiser = torch.optim.AdamW(parameters, fused=fused)
+        for step in range(12):
+            net.backward(normal(5, 4), torch.arange(5) % 3, accumulate=step % 2 == 1)
+            if step % 2:
+                optimiser.step()
+
+    whole, frozen, partial = (a_net()[0] for _ in range(3))
+    train(whole, [*whole.parameters()])
+    frozen.auxiliaries[:-1].requires_grad_(False)
+    train(frozen, [*frozen.blocks.parameters()])
+    with pytest.raises(SettingError, match="optimiser"):
+        train(partial, [*partial.blocks.parameters()])
 
 
 def double(parameter: Tensor) -> None:

@@ -167,6 +167,7 @@ IDIOMS = {
     "asserts": asserts,
     "branch on shape": lambda net, layer, x, inputs: layer(net.odd(x) if inputs.shape[0] % 2 else x),
     "branch on values": lambda net, layer, x, inputs: layer(x if x.sum() > 0 else -x),
+    "isinstance": lambda net, layer, x, inputs: layer(x if torch.is_tensor(x) and isinstance(x, torch.Tensor) else -x),
     "dropout": lambda net, layer, x, inputs: layer(F.dropout(x, net.rate, net.training)),
     "noise in training": lambda net, layer, x, inputs: layer(x + torch.randn(4) if net.training else x),
     "skipped by Python": lambda net, layer, x, inputs: x if net.training and random.random() < 0.6 else layer(x),
@@ -368,17 +369,21 @@ def test_copies_are_independent_and_can_be_saved_and_compiled():
     assert "blocks.1.model.layers.0.weight" in net.state_dict()
 
 
-def test_what_the_blocks_cannot_do_is_said():
+def test_what_the_blocks_cannot_do_is_refused():
     class Keeps(nn.Sequential):
         def forward(self, inputs):
-            self.features = self[0](inputs)
-            return self[2 if self.other else 1](self.features + 1)
+            features = self[0](inputs)
+            if self.keeps:
+                self.features = features
+            return self[2 if self.other else 1](features + 1)
 
     model = Keeps(*(nn.Linear(4, 4) for _ in range(3)))
-    model.other = False
-    with pytest.warns(UserWarning, match="Keeps's own forward sets self.features, which the blocks do not"):
-        [block], classifier = split(model, 1)
+    model.other, model.keeps = False, True
+    with pytest.raises(SettingError, match=r"sets self\.features"):
+        split(model, 1)
     assert not hasattr(model, "features")
+    model.keeps = False
+    [block], classifier = split(model, 1)
     model.other = True
     with pytest.raises(SettingError, match="now uses 2, which it did not when it was cut"):
         classifier(block(torch.ones(1, 4)))

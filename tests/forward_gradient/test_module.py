@@ -111,7 +111,7 @@ def test_nets_that_are_drawn_anew_leave_the_net_as_it_is() -> None:
     assert torch.equal(classifier.weight, before)
 
 
-def test_a_head_that_cannot_be_drawn_anew_is_said() -> None:
+def test_a_head_that_cannot_be_drawn_anew_is_refused() -> None:
     class Head(nn.Module):
         def __init__(self) -> None:
             super().__init__()
@@ -122,8 +122,8 @@ def test_a_head_that_cannot_be_drawn_anew_is_said() -> None:
 
     blocks = [nn.Linear(4, 4), nn.Linear(4, 4)]
     auxiliaries = [Head(), nn.Linear(4, 3)]
-    with pytest.warns(UserWarning, match=r"Head keeps its parameters .* no method reset_parameters\(\)"):
-        ForwardGradient(blocks, auxiliaries, Method("global", "ntk"))
+    with pytest.raises(SettingError, match=r"Head.*reset_parameters"):
+        ForwardGradient(blocks, auxiliaries, Method("global", "ntk")).backward(torch.ones(3, 4), torch.arange(3))
 
 
 def test_statistics_follow_the_mode() -> None:
@@ -277,6 +277,13 @@ def test_heads_fit_maps_and_plain_features(make: object) -> None:
         assert head(torch.randn(4, 7, 8)).shape == head(torch.randn(4, 3, 8)).shape == (4, 5)
 
 
+def test_heads_average_a_signal_over_its_length() -> None:
+    blocks = [nn.Conv1d(2, 6, 3), nn.ReLU(), nn.Linear(6, 6), nn.Flatten()]
+    of_convolution, of_activation, of_tokens = heads.linear(heads.shapes(blocks, torch.ones(4, 2, 8)), 5)
+    assert of_convolution(torch.ones(4, 6, 9)).shape == of_activation(torch.ones(4, 6, 9)).shape == (4, 5)
+    assert of_tokens(torch.ones(4, 9, 6)).shape == (4, 5)
+
+
 def test_the_snippets_of_the_page_run() -> None:
     """The code of the documentation runs in order. Its last net, which masks padding, also works in forward mode."""
     page = (ROOT / "docs" / "forward_gradient.md").read_text()
@@ -292,7 +299,7 @@ def test_the_snippets_of_the_page_run() -> None:
     net = names["net"]
     assert all(parameter.grad is not None for parameter in net.parameters())
     net.method = Method("global", "local", averaged=True, mode="forward_mode")
-    net.backward(names["numbers"], names["labels"])
+    net.backward(names["numbers"], names["labels"], src_key_padding_mask=names["numbers"] == 0)
 
 
 @pytest.mark.parametrize(

@@ -6,11 +6,14 @@ import os
 import re
 import subprocess
 import sys
+from queue import Empty
+from unittest import mock
 
 import pytest
 import staged
 import torch
 
+from unlocked.forward_gradient.messages import Messages
 from unlocked.planning.config import ROOT
 
 train_alone = functools.cache(staged.train_alone)
@@ -48,6 +51,51 @@ def test_after_50_steps_the_weights_are_those_of_one_process(stages, launch):
             tolerance = 1e-9 if "tangents" in name else 0
             torch.testing.assert_close(state, dict(train_alone(name).state_dict()), atol=tolerance, rtol=0)
             assert not state["blocks.0.0.0.weight"].allclose(staged.build()[0][0][0].weight, atol=1e-4)
+
+
+def test_any_loop_that_all_ranks_run_gives_the_weights_of_one_process(launch):
+    torch.testing.assert_close(launch(3, staged.run_loops), [staged.run_loops()] * 3, atol=1e-9, rtol=0)
+
+
+def test_a_loop_that_differs_between_ranks_ends_before_a_wrong_step(launch):
+    first, second = launch(2, staged.run_unlike_loops)
+    assert first is not None
+    assert second is True
+
+
+def test_exactly_the_divisions_that_hold_the_net_once_are_accepted(launch):
+    for outcomes in launch(2, staged.divide):
+        assert {*outcomes} == {(True, True), (False, False)}
+
+
+@pytest.mark.parametrize("case", ["module", "loss"])
+def test_what_only_another_stage_would_update_is_refused(case, launch):
+    assert launch(2, staged.refuse_hidden, case) == [True, True]
+
+
+@pytest.mark.parametrize("name", ["local learning", "tangents of weights"])
+def test_masks_cross_the_stages(name, launch):
+    torch.testing.assert_close(launch(2, staged.train_masked, name)[0], staged.train_masked(name))
+
+
+def test_a_stage_is_an_ordinary_module(launch):
+    (first, whole), (second, _) = launch(2, staged.use_as_module)
+    assert {*first}.isdisjoint(second)
+    assert whole["guess_states._extra_state"] == [{"steps": 125}, {"steps": 26}, {"steps": 125}, {}]
+
+
+@pytest.mark.parametrize("progresses", [True, False])
+def test_a_stage_waits_as_long_as_any_makes_progress(progresses):
+    """The transfer takes 100 looks at the progress, which are 25 timeouts."""
+    messages = Messages.__new__(Messages)
+    messages._timeout = 1
+    messages._store = mock.Mock(**{"add.side_effect": [look // 5 * progresses for look in range(100)]})
+    lane = mock.Mock(under_way=1, **{"outcomes.get.side_effect": [Empty] * 100 + ["arrived"]})
+    if progresses:
+        assert messages._wait(lane) == "arrived"
+    else:
+        with pytest.raises(RuntimeError):
+            messages._wait(lane)
 
 
 def test_resumed_stages_predict_as_the_unsplit_model_that_loads_their_state(launch):

@@ -1,9 +1,9 @@
-"""Tests that unusual nets get a correct estimate, or a clear error or warning."""
+"""Tests that unusual nets get a correct estimate, or a clear error."""
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -57,18 +57,12 @@ class Reader(nn.Linear):
         (lambda encoder: encoder.features > 0, False),
     ],
 )
-def test_a_gradient_that_is_lost_is_said(read: Callable[[Encoder], Tensor], is_lost: bool) -> None:
-    """A block that reads features or weights of an earlier one causes one warning.
-
-    Reading detached values causes none.
-    """
+def test_a_gradient_that_is_lost_is_refused(read: Callable[[Encoder], Tensor], is_lost: bool) -> None:
+    """A block may read features or weights of an earlier one only if they are detached."""
     encoder = Encoder(6, 8)
     model = nn.Sequential(encoder, Reader(lambda: read(encoder)), nn.Linear(8, 4))
-    with warnings.catch_warnings(record=True) as said:
-        warnings.simplefilter("always")
-        net = estimated(model, [1, 2], Method("global", "global"), *batch())
-        net.backward(*batch())
-    assert [str(one.message)[:8] for one in said] == ["block 1,"] * is_lost
+    with pytest.raises(SettingError, match="block 1") if is_lost else nullcontext():
+        assert estimated(model, [1, 2], Method("global", "global"), *batch()).last.losses.isfinite().all()
 
 
 def doubled(layer: nn.Module) -> nn.Module:
@@ -305,10 +299,10 @@ def test_a_loss_that_knows_the_net_counts_nothing_twice() -> None:
     assert unused.weight.grad is None
 
 
-def test_a_forward_of_its_own_that_cannot_be_traced_is_not_in_the_blocks() -> None:
+def test_a_forward_of_its_own_that_cannot_be_traced_is_refused() -> None:
     class Net(nn.Sequential):
         def forward(self, inputs: Tensor) -> Tensor:
             return super().forward(torch.from_numpy(inputs.numpy() / 255))
 
-    with pytest.warns(UserWarning, match="Net's own forward has no part in the blocks"):
+    with pytest.raises(SettingError, match="cannot be traced"):
         split(Net(nn.Linear(6, 8), nn.Linear(8, 4)), at=1)

@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from unlocked.forward_gradient.estimator import Estimate, estimate
     from unlocked.forward_gradient.guesses import Guess
     from unlocked.forward_gradient.method import Method
-    from unlocked.forward_gradient.module import ForwardGradient, split
+    from unlocked.forward_gradient.module import ForwardGradient
     from unlocked.forward_gradient.projection import project
+    from unlocked.forward_gradient.splitting import split
     from unlocked.forward_gradient.stage import Stage
     from unlocked.forward_gradient.targets import Target
 
@@ -35,7 +36,7 @@ _PLACES = {
     "Stage": "stage",
     "Target": "targets",
     "project": "projection",
-    "split": "module",
+    "split": "splitting",
 }
 
 

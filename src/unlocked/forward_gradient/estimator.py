@@ -292,12 +292,12 @@ class _Estimation:
             step.whole = step.own if is_last else arriving
         step.target = self._target(step)
         if is_exact:
-            self._keep(f"blocks.{step.index}", {} if step.is_cut_off else step.parameter_gradients(step.target))
+            self._keep(self._name("blocks", step), {} if step.is_cut_off else step.parameter_gradients(step.target))
         else:
             step.vectors = self.space.read(step, step.target)
             if self.measure and step.whole is not None:
                 truth = step.parameter_gradients(step.whole)
-                self.truth |= {f"blocks.{step.index}.{name}": gradient for name, gradient in truth.items()}
+                self.truth |= {f"{self._name('blocks', step)}.{name}": gradient for name, gradient in truth.items()}
             if self.is_chained and method.of_guess.source == "noise":
                 self.waiting.append(step)  # noise has to be drawn from the first block on
             else:
@@ -340,7 +340,7 @@ class _Estimation:
         )
         self.heads[index] = replace(head_pass, output_gradient=None)  # which is freed with the block
         step.own = head_pass.output_gradient
-        self._keep(f"auxiliaries.{index}", head_pass.gradients)
+        self._keep(self._name("auxiliaries", step), head_pass.gradients)
         if is_last:
             self._keep("loss", head_pass.of_loss)
         if other is None:
@@ -355,7 +355,7 @@ class _Estimation:
             with TorchGenerators([step.outputs.device]).forked():
                 probed = passes.run_head(self.probes[index], *batch, gradient=False, train=True, update=self.update)
             self.probed[index] = probed
-            self._keep(f"probes.{index}", probed.gradients)
+            self._keep(self._name("probes", step), probed.gradients)
 
     def _guesses(self, step: BlockPass) -> Iterator[dict[str, Vector]]:
         """Yield the guesses of one block, tangent by tangent. Tensors that share a coefficient are yielded together."""
@@ -408,7 +408,7 @@ class _Estimation:
     def _estimate(self, step: BlockPass) -> None:
         """Make the estimate of one block: the mean over its guesses."""
         tangents = self.method.tangents
-        place = f"blocks.{step.index}"
+        place = self._name("blocks", step)
         total: Tensors = {}
         coefficients: dict[str, list[Tensor]] = {}
         alignment = measures.Alignment(self.space)
@@ -453,6 +453,9 @@ class _Estimation:
             return self.relay.defer(step, self.space.moving(step, guesses))
         tail = [*self.blocks[step.index + 1 : end + 1], self.auxiliaries[end]]
         return forward_mode.directional_derivatives(step, tail, self.labels, self.space, guesses, loss=self.loss)
+
+    def _name(self, part: str, step: BlockPass) -> str:
+        return f"{part}.{self.relay.offset + step.index}"
 
     def _keep(self, place: str, gradients: Tensors) -> None:
         self.gradients |= {f"{place}.{name}": gradient for name, gradient in gradients.items()}

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from unlocked.errors import choose
+from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient.targets import list_common_checks, with_look
 from unlocked.registry import check
 
@@ -154,5 +154,9 @@ def redraw_(auxiliaries: Sequence[nn.Module], seed: int | None, *names: str | in
     from unlocked.vision.models import draw_, fresh_weights
 
     for index, module in enumerate(list(auxiliaries)[:-1]):
+        for layer in module.modules():
+            if any(True for _ in layer.parameters(recurse=False)) and not hasattr(layer, "reset_parameters"):
+                right = "cannot be drawn anew for the guess: give it a method reset_parameters(), or take fixed_ntk"
+                raise SettingError("layer", type(layer).__name__, right)
         with fresh_weights(seed, "redraw", index, *names, parameters=module.parameters()):
             draw_(module, init)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 import torch
 from torch import Tensor, nn
@@ -10,22 +11,64 @@ from torch.nn.parameter import is_lazy
 
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
+from unlocked.forward_gradient import side_inputs
 from unlocked.forward_gradient.passes import compute_block_inputs
 from unlocked.vision import auxiliary
 from unlocked.vision.models import dense
 from unlocked.vision.predsim import Predsim, Spread, for_maps
 
-Shape = Sequence[int]  # of one sample: (features,), (tokens, features) or (channels, height, width)
+Shape = Sequence[int]  # of one sample: (features,), (tokens, features), a `Signal` or (channels, height, width)
+
+
+class Signal(tuple[int, int]):
+    """The shape (channels, length) of a `Conv1d`'s output, which would otherwise pass for (tokens, features)."""
+
+
+class SpreadOverTokens(Spread):
+    """The standard deviation over tokens, (N, tokens, features) to (N, features), without padding."""
+
+    def __init__(self) -> None:
+        super().__init__(-1)
+
+    def forward(
+        self, inputs: Tensor, attention_mask: Tensor | None = None, src_key_padding_mask: Tensor | None = None
+    ) -> Tensor:
+        padding = _find_padding(inputs, attention_mask, src_key_padding_mask)
+        if padding is None:
+            return super().forward(inputs)
+        variance = _average((inputs - _average(inputs, padding).unsqueeze(1)).square(), padding)
+        return variance.clamp_min(torch.finfo(variance.dtype).tiny).sqrt()
 
 
 class MeanOverTokens(nn.Module):
-    """The mean over tokens: (N, tokens, features) to (N, features)."""
+    """The mean over tokens, (N, tokens, features) to (N, features), without padding.
 
-    def forward(self, inputs: Tensor) -> Tensor:
-        return inputs.mean(1)
+    The side input `attention_mask` is 0 for padding, as in Hugging Face; `src_key_padding_mask` is True, as in torch.
+    """
+
+    def forward(
+        self, inputs: Tensor, attention_mask: Tensor | None = None, src_key_padding_mask: Tensor | None = None
+    ) -> Tensor:
+        padding = _find_padding(inputs, attention_mask, src_key_padding_mask)
+        return inputs.mean(1) if padding is None else _average(inputs, padding)
 
 
-def shapes(blocks: Sequence[nn.Module], inputs: Tensor) -> list[torch.Size]:
+def _average(inputs: Tensor, padding: Tensor) -> Tensor:
+    return inputs.masked_fill(padding, 0).sum(1) / (~padding).sum(1).clamp_min(1)
+
+
+def _find_padding(inputs: Tensor, attention_mask: Tensor | None, padding_mask: Tensor | None) -> Tensor | None:
+    """Return which tokens are padding, (N, tokens, 1)."""
+    if attention_mask is not None:
+        padding_mask = attention_mask == 0
+    if padding_mask is None:
+        return None
+    if padding_mask.shape != inputs.shape[:2]:
+        raise SettingError("mask", tuple(padding_mask.shape), f"must be (samples, tokens): {tuple(inputs.shape[:2])}")
+    return padding_mask.bool().unsqueeze(-1)
+
+
+def shapes(blocks: Sequence[nn.Module], inputs: Tensor | None = None, **side: Any) -> list[Shape]:
     """Return the shape of one sample at the output of every block but the last.
 
     The blocks run once for this; afterwards, their buffers and the random generators are as before.
@@ -33,6 +76,7 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor) -> list[torch.Size]:
     Args:
         blocks: The K blocks.
         inputs: A batch, (N, ...).
+        **side: Its side inputs. `labels` may be among them, and have no effect.
 
     Returns:
         K - 1 shapes, without the batch dimension.
@@ -40,6 +84,7 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor) -> list[torch.Size]:
     Raises:
         SettingError: If a block does not return one tensor.
     """
+    inputs, side = side_inputs.separate_inputs(blocks[0], inputs, side | {"labels": None})
     known = [(module, {**module._buffers}) for block in blocks for module in block.modules()]
     tensors = [tensor for _, buffers in known for tensor in buffers.values() if tensor is not None]
     values = [
@@ -48,7 +93,7 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor) -> list[torch.Size]:
         if not (is_lazy(tensor) or tensor.is_inference())
     ]
     lazy = [module for module, buffers in known if is_lazy(buffers.get("running_mean"))]
-    with TorchGenerators([inputs.device]).forked():
+    with TorchGenerators([inputs.device]).forked(), side_inputs.passing(side, blocks):
         sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
     for module, buffers in known:
         module._buffers.update(buffers)
@@ -57,13 +102,20 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor) -> list[torch.Size]:
             tensor.copy_(value)
     for module in lazy:
         module.reset_running_stats()
-    return sample_shapes
+    return [_mark_signal(shape, blocks[: index + 1]) for index, shape in enumerate(sample_shapes)]
+
+
+def _mark_signal(shape: Shape, blocks: Sequence[nn.Module]) -> Shape:
+    """Return the shape as a `Signal` if it has the channels of a `Conv1d` that is the last of the blocks' layers."""
+    layers = [layer for block in blocks for layer in block.modules() if isinstance(layer, (nn.Conv1d, nn.Linear))]
+    is_signal = len(shape) == 2 and layers and getattr(layers[-1], "out_channels", None) == shape[0]
+    return Signal(shape) if is_signal else shape
 
 
 def linear(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
     """Create auxiliary nets with a single linear layer, after normalisation and pooling.
 
-    Maps are pooled to 2×2, and tokens are averaged. For outputs of shape (features,), there is only the linear layer.
+    Maps are pooled to 2×2; tokens and signals are averaged. Outputs of shape (features,) get the linear layer alone.
 
     Args:
         shapes: The shapes of the blocks' outputs, from `shapes`.
@@ -130,12 +182,14 @@ def _predsim(shape: Shape, classes: int) -> nn.Module:
         return for_maps(shape[0], shape[1:], classes)
     classifier = _head("linear", shape, classes)
     embedding = nn.Linear(shape[-1], shape[-1], bias=False)
-    return Predsim(nn.Sequential(embedding, Spread(-1)) if len(shape) == 2 else embedding, classifier)
+    return Predsim(nn.Sequential(embedding, SpreadOverTokens()) if len(shape) == 2 else embedding, classifier)
 
 
 def _head(name: str, shape: Shape, classes: int, hidden: int = 0) -> nn.Module:
     if len(shape) == 1 and name != "cnn":
         return nn.Linear(*shape, classes) if name == "linear" else dense(*shape, hidden, hidden, hidden, classes)
+    if isinstance(shape, Signal) and name != "cnn":
+        return nn.Sequential(nn.AdaptiveAvgPool1d(1), nn.Flatten(), _head(name, shape[:1], classes, hidden))
     if len(shape) == 2 and name != "cnn":
         return nn.Sequential(nn.LayerNorm(shape[1]), MeanOverTokens(), _head(name, shape[1:], classes, hidden))
     if len(shape) != 3:

@@ -1,11 +1,12 @@
 """Messages between the stages of a net, by the point-to-point calls of a gloo group.
 
-A message is a kind and any tensors or plain values, serialised into one tensor of bytes. Gloo transfers it only once
-the receiver has offered a buffer, so a stage offers the next one as soon as it has read a message. Both sides know its
-size: that of the largest message so far. A larger one is announced first.
+A message is a kind and any content, pickled as by `torch.distributed.send_object_list`. Its length is sent first,
+because gloo on macOS and Windows needs a buffer of exactly that size. Gloo transfers nothing before the receiver has
+offered a buffer, so threads read ahead while the stage computes.
 
-If a message fails, the stage notes in the group's store whom it was waiting for. Following these notes leads every
-stage to the one that has caused the failure.
+Stages count their progress in the group's store, and wait as long as any of them makes some. If a message fails, the
+stage notes there whom it was waiting for. Following these notes leads every stage to the one that has caused the
+failure.
 """
 
 from __future__ import annotations
@@ -13,9 +14,12 @@ from __future__ import annotations
 import io
 import time
 from collections import defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
+from functools import partial
+from queue import Empty, SimpleQueue
+from threading import Thread
 from typing import Any
 
 import torch
@@ -26,13 +30,51 @@ from torch.utils._pytree import tree_map_only
 from unlocked.errors import MachineError
 
 _TAG = 0x5747  # keeps these messages apart from the script's own
-_HEAD = 8  # bytes with the length of a message
-_SMALLEST = 4096  # bytes of the first buffer
+_PER_BATCH = 2  # messages: the batch itself, and the activations
+_LOOKS = 4  # at the progress, per timeout
 _SETTLING = 1.0  # seconds in which a stage that has failed writes its note
+_FOREVER = timedelta(days=365)  # gloo closes its connections after a timeout of its own
+
+
+class _Lane(Thread):
+    """Runs functions that wait for gloo, in order. A daemon, so that a stage that is not closed lets its process end.
+
+    Attributes:
+        outcomes: What each function has returned, or the `RuntimeError` that it has raised.
+        under_way: The number of functions whose outcomes have not been taken.
+        has_ended: Whether it has read a message after which there may be no other.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(daemon=True)
+        self.outcomes: SimpleQueue[Any] = SimpleQueue()
+        self.under_way = 0
+        self.has_ended = False
+        self._functions: SimpleQueue[Callable[[], Any] | None] = SimpleQueue()
+        self.start()
+
+    def submit(self, function: Callable[[], Any]) -> None:
+        self.under_way += 1
+        self._functions.put(function)
+
+    def run(self) -> None:
+        while not self.has_ended and (function := self._functions.get()):
+            try:
+                self.outcomes.put(function())
+            except RuntimeError as error:
+                self.outcomes.put(error)
+
+    def stop(self) -> None:
+        """Wait for the end of the thread: if gloo woke it while the interpreter ends, the process would abort."""
+        self._functions.put(None)
+        self.join(_SETTLING)
 
 
 class Messages:
-    """One stage's connections to the others. At most `queue` messages to a stage are under way."""
+    """One stage's connections to the others. The messages of at most `queue` batches to a stage are under way.
+
+    Copies of a stage share them. Those of a pickled stage are closed.
+    """
 
     def __init__(self, group: dist.ProcessGroup, queue: int, timeout: float) -> None:
         self.rank: int = group.rank()
@@ -41,52 +83,75 @@ class Messages:
         self._group = group
         self._store = dist.distributed_c10d._get_process_group_store(group)
         self._queue = queue
-        self._timeout = timedelta(seconds=timeout)
-        self._sending: dict[int, deque[Any]] = defaultdict(deque)
-        self._room_there: dict[int, int] = defaultdict(lambda: _SMALLEST)
-        self._buffers: dict[int, Tensor] = defaultdict(lambda: torch.empty(_SMALLEST, dtype=torch.uint8))
-        self._offers: dict[int, Any] = {}
+        self._timeout = timeout
+        self._noted_at = time.monotonic()
+        self._sending: dict[int, _Lane] = defaultdict(_Lane)
+        self._reading: dict[int, _Lane] = defaultdict(_Lane)
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Messages:
+        return self
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {"rank": self.rank, "size": self.size, "is_open": False}
 
     def send(self, peer: int, kind: str, content: Any = None) -> None:
         """Queue a copy of the content, after waiting for room in the queue."""
-        file = io.BytesIO(bytes(_HEAD))
-        file.seek(_HEAD)
-        torch.save((kind, tree_map_only(Tensor, _compact, content)), file)
-        file.getbuffer()[:_HEAD] = file.tell().to_bytes(_HEAD, "little")
-        frame = torch.frombuffer(file.getbuffer(), dtype=torch.uint8)
-        parts = [frame[:_HEAD], frame] if len(frame) > self._room_there[peer] else [frame]
-        self._room_there[peer] = max(self._room_there[peer], len(frame))
-        self._drain(peer, self._queue - 1)
+        torch.save((kind, tree_map_only(Tensor, _compact, content)), file := io.BytesIO())
+        body = torch.frombuffer(file.getbuffer(), dtype=torch.uint8)
+        head = torch.tensor([len(body), kind in ("start", "close")])  # after these, there may be no other message
         with self._blaming(peer):
-            self._sending[peer].append([self._group.send([part], peer, _TAG) for part in parts])
+            self._drain(peer, _PER_BATCH * self._queue - 1)
+            works = [self._group.send([part], peer, _TAG) for part in (head, body)]
+            self._sending[peer].submit(lambda: [work.wait(_FOREVER) for work in works])
 
     def _drain(self, peer: int, left: int) -> None:
-        with self._blaming(peer):
-            while len(self._sending[peer]) > left:
-                for work in self._sending[peer].popleft():
-                    work.wait(self._timeout)
+        while self._sending[peer].under_way > left:
+            self._wait(self._sending[peer])
 
     def receive(self, peer: int, *kinds: str, device: torch.device | str = "cpu") -> tuple[str, Any]:
         """Return kind and content of a stage's next message, which must be of one of these `kinds`."""
         with self._blaming(peer):
-            (self._offers.pop(peer, None) or self._offer(peer)).wait(self._timeout)
-            length = int.from_bytes(self._buffers[peer][:_HEAD].numpy(), "little")
-            if length > len(self._buffers[peer]):
-                self._buffers[peer] = torch.empty(length, dtype=torch.uint8)
-                self._offer(peer).wait(self._timeout)
-        file = io.BytesIO(self._buffers[peer][_HEAD:length].numpy())
-        kind, content = torch.load(file, map_location=device, weights_only=True)
+            self._read_ahead(peer)
+            body, is_final = self._wait(self._reading[peer])
+            if is_final:
+                self._reading.pop(peer).stop()
+            else:
+                self._read_ahead(peer)
+        kind, content = torch.load(io.BytesIO(body.numpy()), map_location=device, weights_only=False)
         if kind not in kinds:
             raise MachineError(
                 f"stage {peer} is at {kind}, stage {self.rank} at {kinds[0]}: all must make the same calls"
             )
-        if kind not in ("start", "close"):  # after these, there may be no other message
-            with self._blaming(peer):
-                self._offers[peer] = self._offer(peer)
         return kind, content
 
-    def _offer(self, peer: int) -> Any:
-        return self._group.recv([self._buffers[peer]], peer, _TAG)
+    def _read_ahead(self, peer: int) -> None:
+        lane = self._reading[peer]
+        while lane.under_way < _PER_BATCH:
+            lane.submit(partial(self._read, peer, lane))
+
+    def _read(self, peer: int, lane: _Lane) -> tuple[Tensor, bool]:
+        """Return the bytes of the next message, and whether it may be the last."""
+        head = torch.empty(2, dtype=torch.long)
+        self._group.recv([head], peer, _TAG).wait(_FOREVER)
+        body = torch.empty(int(head[0]), dtype=torch.uint8)
+        self._group.recv([body], peer, _TAG).wait(_FOREVER)
+        lane.has_ended = bool(head[1])
+        return body, lane.has_ended
+
+    def _wait(self, lane: _Lane) -> Any:
+        """Return the lane's next outcome. Raises `RuntimeError` if that is one, or if no stage makes progress."""
+        progress: deque[int] = deque(maxlen=_LOOKS + 2)  # a stage notes its progress up to one look late
+        while len(progress) != progress.maxlen or progress[0] != progress[-1]:
+            try:
+                outcome = lane.outcomes.get(timeout=self._timeout / _LOOKS)
+            except Empty:
+                progress.append(self._store.add("stages/progress", 0))
+                continue
+            lane.under_way -= 1
+            if isinstance(outcome, RuntimeError):
+                raise outcome
+            return outcome
+        raise RuntimeError("no progress")
 
     def exchange(self, kind: str, content: Any = None) -> list[Any]:
         """Return the contents of all stages, once all earlier messages have arrived."""
@@ -95,13 +160,19 @@ class Messages:
             self.send(peer, kind, content)
         contents = {peer: self.receive(peer, kind)[1] for peer in peers}
         for peer in peers:
-            self._drain(peer, 0)
+            with self._blaming(peer):
+                self._drain(peer, 0)
+            self._sending.pop(peer).stop()
         return [contents.get(stage, content) for stage in range(self.size)]
 
     @contextmanager
     def _blaming(self, peer: int) -> Iterator[None]:
         if not self.is_open:
             raise MachineError(f"stage {self.rank} is closed")
+        if time.monotonic() > self._noted_at + self._timeout / _LOOKS:
+            self._noted_at = time.monotonic()
+            with suppress(RuntimeError):  # rank 0, which may hold the store, can be the first to close
+                self._store.add("stages/progress", 1)
         try:
             yield
         except RuntimeError:
@@ -123,6 +194,8 @@ class Messages:
         for peer in {*range(self.size)} - {self.rank}:
             with suppress(RuntimeError):  # gloo closes its connections after a timeout, which wakes the other stages
                 self._group.recv([torch.empty(1)], peer, _TAG + 1).wait(timedelta(milliseconds=1))
+        for lane in (*self._sending.values(), *self._reading.values()):
+            lane.stop()
 
     def _find_cause(self, stage: int) -> str:
         time.sleep(_SETTLING)
@@ -135,11 +208,11 @@ class Messages:
                 stage = int(note)
         except RuntimeError:  # the store was in the process of rank 0
             stage = 0 if dist.get_global_rank(self._group, 0) == 0 else stage
-        return f"stage {stage} has died, or has not answered for {self._timeout.total_seconds():g} s"
+        return f"stage {stage} has died, or has not answered for {self._timeout:g} s"
 
     def _leave(self) -> None:
         """Keep rank 0, which may hold the store, until the stages that live have read the notes."""
-        end = time.monotonic() + min(self._timeout.total_seconds() / 2, 5 * _SETTLING)
+        end = time.monotonic() + min(self._timeout / 2, 5 * _SETTLING)
         with suppress(RuntimeError):
             self._store.add("stages/left", 1)
             while dist.get_rank() == 0 and self._store.add("stages/left", 0) < self.size and time.monotonic() < end:
@@ -148,4 +221,4 @@ class Messages:
 
 def _compact(tensor: Tensor) -> Tensor:
     """Return a tensor without a graph, and without the rest of the memory of which it is a view."""
-    return tensor.detach() if tensor.untyped_storage().nbytes() == tensor.nbytes else tensor.detach().clone()
+    return tensor.detach() if tensor.untyped_storage().nbytes() <= tensor.nbytes else tensor.detach().clone()

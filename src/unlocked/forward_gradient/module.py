@@ -1,6 +1,6 @@
-"""`ForwardGradient` fills `.grad` of any net with gradient estimates; `split` cuts a net into the blocks that it needs.
+"""`ForwardGradient` fills `.grad` of any net with gradient estimates.
 
-`heads` creates auxiliary nets for the blocks. Any optimiser can be used.
+`split` cuts a net into the blocks that it needs, and `heads` creates auxiliary nets for them.
 """
 
 from __future__ import annotations
@@ -8,10 +8,7 @@ from __future__ import annotations
 import copy
 import functools
 import operator
-import warnings
-from collections import OrderedDict
-from collections.abc import Sequence
-from itertools import pairwise
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import torch
@@ -19,17 +16,18 @@ from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
 from unlocked._utils.generators import TorchGenerators
-from unlocked.errors import SettingError, choose
-from unlocked.forward_gradient import guesses, tracing
-from unlocked.forward_gradient._guess_state import GuessStates
+from unlocked.errors import SettingError
+from unlocked.forward_gradient import guesses, side_inputs
 from unlocked.forward_gradient.accumulate import count_wrappers, is_averaged, with_gradients, without_hooks
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
+from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.measures import Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, run, trainable
 from unlocked.forward_gradient.relay import Relay
+from unlocked.forward_gradient.side_inputs import Side
 
-RESNET = ("conv1", "bn1", "relu", "maxpool", "layer1", "layer2", "layer3", "layer4", "avgpool", "fc")
+UNTRAINED_STEPS = 3  # of the blocks, after which auxiliary nets that are to learn must have changed
 
 
 class ForwardGradient(nn.Module):
@@ -40,6 +38,9 @@ class ForwardGradient(nn.Module):
     `net(images, labels).backward()` can be used like `loss.backward()` in any other training: it adds to `.grad`, and
     works with DistributedDataParallel, gradient scalers and trainers. Under autocast to bfloat16 the blocks run in
     bfloat16, except in forward mode.
+
+    Further keyword arguments of a call are side inputs, such as masks. Each goes to the blocks and auxiliary nets whose
+    `forward` has a parameter of its name, also inside an `nn.Sequential`, and to the model that `split` has cut.
 
     If the auxiliary nets are trained for the target but the guess needs untrained ones (`ntk`, `fixed_ntk`), the guess
     comes from copies of the given auxiliary nets. The nets of a redrawn guess (`ntk`) are re-initialised in every
@@ -76,7 +77,7 @@ class ForwardGradient(nn.Module):
 
     noise: guesses.Draw | None = None  # see `estimate`
     relay = Relay()
-    _alone_at: int | None = None  # `wrappers_made()` when no DistributedDataParallel was found around this net
+    _alone_at: int | None = None  # `count_wrappers()` when no DistributedDataParallel was found around this net
 
     def __init__(
         self,
@@ -95,7 +96,6 @@ class ForwardGradient(nn.Module):
         self.auxiliaries = nn.ModuleList(auxiliaries)
         *local, classifier = self._with_classifier(self.auxiliaries)
         drawn = nn.ModuleList(local if method.of_guess.redrawn else ())
-        _notice_fixed(drawn)
         is_shared = not {*self.blocks.parameters(), *classifier.parameters()}.isdisjoint(drawn.parameters())
         needs_own = method.has_guess_nets or is_shared
         guess_nets = copy.deepcopy(self.auxiliaries).requires_grad_(False) if needs_own else None
@@ -104,6 +104,7 @@ class ForwardGradient(nn.Module):
         self.loss = loss
         self.noise = noise
         self.last: Estimate | None = None
+        self._seen: dict[Any, Any] = {}  # the first states of the auxiliary nets, by those of the blocks
         given = nn.ModuleList(probes)
         check_probes(given, blocks)
         if not {*self.parameters()}.isdisjoint(given.parameters()):
@@ -116,23 +117,20 @@ class ForwardGradient(nn.Module):
         """Return auxiliary nets of which the last stands for the classifier, even if that is in another process."""
         return [*auxiliaries] if self.relay.is_last else [*auxiliaries, nn.Identity()]
 
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        """Unpickle the net, also one from before there were probes."""
-        super().__setstate__(state if "probes" in state["_modules"] else {"probes": None, **state})
-
     def __getstate__(self) -> dict[str, Any]:
         """Copy and pickle the net without the last estimate, which is as large as the net."""
-        return {**self.__dict__, "last": None, "_alone_at": None}
+        return {**self.__dict__, "last": None, "_alone_at": None, "_seen": {}}
 
-    def forward(self, inputs: Tensor, labels: Any = None) -> Tensor:
+    def forward(self, inputs: Tensor | None = None, labels: Any = None, **side: Any) -> Tensor:
         """Return the net's logits or, if labels are given, its loss, whose `.backward()` adds the estimate to `.grad`.
 
-        The estimate is computed here and kept as `last`, unless gradients are disabled. A backward pass through the
-        logits is plain backpropagation, and warns of it.
+        The estimate is computed here and kept as `last`, unless gradients are disabled. `.backward()` through the
+        logits would be plain backpropagation, and is refused unless that is the method. `torch.autograd.grad` works.
 
         Args:
             inputs: The batch, (N, ...).
             labels: The labels, as the loss expects them. None: compute the logits only.
+            **side: Side inputs.
 
         Returns:
             The logits (N, ...) or the loss ().
@@ -140,20 +138,31 @@ class ForwardGradient(nn.Module):
         Raises:
             SettingError: If the estimate cannot be computed; the message gives the reason.
         """
+        inputs, side = self._check_batch(inputs, side)
         if labels is not None and torch.is_grad_enabled():
-            make = torch.compiler.disable(self._loss) if torch.compiler.is_compiling() else self._loss
-            return make(inputs, labels)
-        for block in self.blocks:
-            inputs = run(block, inputs)
-        logits: Tensor = self.auxiliaries[-1](inputs)
+            return _uncompiled(self._loss)(inputs, labels, side)
+        with side_inputs.passing(side, [self.blocks, self.auxiliaries]):
+            for block in self.blocks:
+                inputs = run(block, inputs)
+            logits = run(self.auxiliaries[-1], inputs, "auxiliary")
         if labels is not None:
             return self.loss(logits, labels)
         is_estimate = (self.method.target, self.method.guess) != ("global", "global")
-        if self.training and is_estimate and logits.requires_grad and not torch.compiler.is_compiling():
-            logits.register_hook(_notice_backpropagation)
-        return logits
+        return _uncompiled(_refuse_backward)(logits) if is_estimate and logits.requires_grad else logits
 
-    def backward(self, inputs: Tensor, labels: Any, accumulate: bool = False) -> Tensor:
+    def _check_batch(self, inputs: Tensor | None, side: Side) -> tuple[Tensor, Side]:
+        """Return the input of the first block and the side inputs, all of which some module must take."""
+        inputs, side = side_inputs.separate_inputs(self.blocks[0], inputs, side)
+        if side:
+            side_inputs.check_names(side, self._list_side_names())
+        return inputs, side
+
+    def _list_side_names(self) -> set[str]:
+        return side_inputs.list_names([self.blocks, self.auxiliaries, self.probes])
+
+    def backward(
+        self, inputs: Tensor | None = None, labels: Any = None, accumulate: bool = False, **side: Any
+    ) -> Tensor:
         """Set `.grad` to the estimate for a batch, or to None for parameters without an estimate.
 
         The whole `Estimate` is kept as `last`.
@@ -162,6 +171,7 @@ class ForwardGradient(nn.Module):
             inputs: The batch, (N, ...).
             labels: The labels, as the loss expects them.
             accumulate: Add the estimate to `.grad` instead, as `loss.backward()` does.
+            **side: Side inputs.
 
         Returns:
             The loss of every block's auxiliary net, (K,). The last one is the loss of the whole net.
@@ -175,8 +185,9 @@ class ForwardGradient(nn.Module):
                 right = "is not averaged; let ddp = DistributedDataParallel(net); call ddp(inputs, labels).backward()"
                 raise SettingError("backward", "in DistributedDataParallel", right)
             self._alone_at = count
+        inputs, side = self._check_batch(inputs, side)
         with torch.enable_grad():
-            loss = self._loss(inputs, labels)
+            loss = self._loss(inputs, labels, side)
         if not accumulate:
             self.zero_grad(set_to_none=True)
         if loss.requires_grad:
@@ -184,12 +195,13 @@ class ForwardGradient(nn.Module):
         assert self.last is not None
         return self.last.losses
 
-    def measure(self, inputs: Tensor, labels: Any) -> Measures:
+    def measure(self, inputs: Tensor | None = None, labels: Any = None, **side: Any) -> Measures:
         """Compare the estimate that `backward` would make for a batch with the true gradient. Does not affect training.
 
         Args:
             inputs: The batch, (N, ...).
             labels: The labels, as the loss expects them.
+            **side: Side inputs.
 
         Returns:
             Values keyed by (metric, block), where block -1 stands for all estimated blocks together. For example,
@@ -199,22 +211,22 @@ class ForwardGradient(nn.Module):
         Raises:
             SettingError: If the method uses forward mode, or if the estimate cannot be computed.
         """
+        inputs, side = self._check_batch(inputs, side)
         buffers = [(buffer, buffer.clone()) for buffer in self.buffers()]
         try:
             with TorchGenerators([inputs.device]).forked(), torch.enable_grad():
-                return self._estimate(inputs, labels, measure=True).measures
+                return self._estimate(inputs, labels, side, measure=True).measures
         finally:
             for buffer, before in buffers:  # spectral_norm, for example, changes its own at every forward pass
                 buffer.data.copy_(before)
 
-    def _loss(self, inputs: Tensor, labels: Any) -> Tensor:
+    def _loss(self, inputs: Tensor, labels: Any, side: Side) -> Tensor:
         """Return the net's loss, with the estimate as its gradient."""
         if self.noise is None:  # which may read it; otherwise its memory is free for the next one
             self.last = None
-        if getattr(inputs, "requires_grad", False):
-            what = "no gradient goes back to the inputs: modules that are to learn must be part of the first block"
-            warnings.warn(what, stacklevel=3)
-        self.last = self._estimate(inputs, labels, update_statistics=True, probes=self.probes)
+        side_inputs.check_no_gradient(inputs, side)
+        self.last = self._estimate(inputs, labels, side, update_statistics=True, probes=self.probes)
+        self._check_auxiliaries_learn()
         gradients: dict[Tensor, Tensor | None] = {}
         for name, parameter in self.named_parameters(remove_duplicate=False):
             if parameter.requires_grad:  # if blocks share it, their estimates are added
@@ -222,13 +234,26 @@ class ForwardGradient(nn.Module):
                 gradients[parameter] = functools.reduce(operator.add, parts) if parts else None
         return with_gradients(self.last.losses[-1], gradients)
 
-    def _estimate(self, inputs: Tensor, labels: Any, **options: Any) -> Estimate:
+    def _check_auxiliaries_learn(self) -> None:
+        """Raise `SettingError` if the blocks are updated step after step, but never the auxiliary nets."""
+        if not self.method.trains_auxiliaries or len(self._seen) > UNTRAINED_STEPS:
+            return
+        *local, classifier = self._with_classifier(self.auxiliaries)
+        of_net = trainable(nn.ModuleList([self.blocks, classifier])).values()
+        if not (own := {*trainable(nn.ModuleList(local)).values()} - {*of_net}):
+            return
+        # Fused optimisers leave the versions as they are, and small steps the norms.
+        state = sum(p._version for p in of_net), float(nn.utils.get_total_norm(of_net))
+        self._seen.setdefault(state, frozenset((p._version, float(p.detach().sum())) for p in own))
+        if len(self._seen) > UNTRAINED_STEPS and len({*self._seen.values()}) == 1:
+            right = "must also train the auxiliary nets: give it net.parameters(), or freeze them"
+            raise SettingError("optimiser", "of the blocks alone", right)
+
+    def _estimate(self, inputs: Tensor, labels: Any, side: Side, **options: Any) -> Estimate:
         """Call `estimate` with the settings of this net, in the precision of autocast.
 
         The nets of a redrawn guess are re-initialised first.
         """
-        if not isinstance(inputs, Tensor):
-            raise SettingError("inputs", type(inputs).__name__, "must be one tensor, samples first")
         auxiliaries = self.auxiliaries
         guess_auxiliaries = self.guess_auxiliaries
         if self.method.of_guess.redrawn:
@@ -237,12 +262,17 @@ class ForwardGradient(nn.Module):
             guesses.redraw_(
                 self._with_classifier(auxiliaries if guess_auxiliaries is None else guess_auxiliaries), None
             )
-        if kept := getattr(self, "guess_states", None):
+        if kept := next((child for child in self.children() if isinstance(child, GuessStates)), None):
             options["guess_states"] = copy.deepcopy(kept.states) if "measure" in options else kept.states
         device = inputs.device.type
         is_low = torch.is_autocast_enabled(device) and torch.get_autocast_dtype(device) == torch.bfloat16
         is_low = is_low and self.method.mode == "projection"
-        with without_hooks(self.parameters()), torch.autocast(device, enabled=is_low):
+        passed = side_inputs.passing(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes])
+        with (
+            without_hooks(self.parameters()),
+            passed,
+            torch.autocast(device, enabled=is_low),
+        ):
             return estimate(
                 self.blocks,
                 auxiliaries,
@@ -258,108 +288,17 @@ class ForwardGradient(nn.Module):
             )
 
 
-def _notice_backpropagation(_: Tensor) -> None:
-    """Warn that gradients are not estimated. A hook of the logits."""
-    warnings.warn(
-        "a backward pass through net(inputs) is backpropagation; net(inputs, labels).backward() gives the estimate",
-        stacklevel=2,
-    )
+def _uncompiled(function: Callable[..., Tensor]) -> Callable[..., Tensor]:
+    return torch.compiler.disable(function) if torch.compiler.is_compiling() else function
 
 
-def _notice_fixed(drawn: nn.Module) -> None:
-    """Warn if layers cannot be re-initialised."""
-    for layer in drawn.modules():
-        if trainable(layer, recurse=False) and not hasattr(layer, "reset_parameters"):
-            what = "keeps its parameters in a guess from nets that are drawn anew: it has no method reset_parameters()"
-            warnings.warn(f"{type(layer).__name__} {what}", stacklevel=3)
+def _refuse_backward(logits: Tensor) -> Tensor:
+    """Return the logits with a leaf that raises. `.backward()` reaches it first, `torch.autograd.grad` never."""
 
+    def refuse(_: Tensor) -> None:
+        right = "is plain backpropagation; net(inputs, labels).backward() gives the estimate"
+        raise SettingError("backward", "through net(inputs)", right)
 
-def split(model: nn.Module, at: Sequence[int | str] | int | str) -> tuple[nn.ModuleList, nn.Module]:
-    """Cut a chain of modules into blocks and a classifier.
-
-    The parts share the parameters of the model. Run one after the other, they compute the same as the model.
-
-    In the `forward` of a module that contains a cut (all others run as they are):
-
-    - Followed: conditions and loops on shapes and values; `self.training` and other plain attributes as they are now;
-      random numbers of torch, `random.random()` and `np.random.rand()`; `no_grad`, autocast, checkpoints around
-      modules.
-    - Across cuts: sizes, and masks or other tensors without a gradient. A block that reads them must run after those
-      before it, on the same batch.
-    - Not followed: `forward` sets an attribute, or draws from other functions of `random` or `np.random`: a warning
-      says so. `isinstance(x, torch.Tensor)` is false. NumPy on activations is refused.
-
-    Args:
-        model: Any model of which one tensor with a gradient enters each block; sizes and masks may pass beside it. Its
-            `forward` is recorded with torch.fx, and may branch on shapes, values and the training mode.
-        at: The K modules before which to cut, in order, given by name, e.g. `layer3.1`. In an `nn.Sequential` and in
-            torchvision's ResNets also by position. A single cut needs no list.
-
-    Returns:
-        The K blocks, and the classifier, which is everything from the last cut on.
-
-    Raises:
-        SettingError: If the model cannot be cut, or if the cuts are unknown, not in order, or at the start.
-    """
-    at = [at] if isinstance(at, (int, str)) else at
-    units = _units(model)
-    names = list(units)
-    known = dict.fromkeys(known for name in units for known in (name.partition(".")[0], name))
-    cuts = [names[place] if isinstance(place, int) and 0 <= place < len(names) else str(place) for place in at]
-    is_inside = {*cuts} & {name for name, _ in model.named_modules()} - {*known}  # a cut inside a unit
-    if not units or is_inside or not _is_chain(model):
-        *blocks, classifier = tracing.cut(model, cuts)
-        return nn.ModuleList(blocks), classifier
-    starts = [0]
-    for place in cuts:
-        name = choose("at", place, known)
-        starts.append(next(k for k, unit in enumerate(names) if unit == name or unit.startswith(f"{name}.")))
-    if len(starts) < 2 or any(a >= b for a, b in pairwise(starts)):
-        raise SettingError("at", list(at), "must name at least one cut, in the order of the modules, none at the start")
-    parts = [names[a:b] for a, b in pairwise([*starts, len(names)])]
-    *blocks, classifier = (
-        nn.Sequential(OrderedDict((n.replace(".", "_"), units[n]) for n in units_of_part)) for units_of_part in parts
-    )
-    return nn.ModuleList(blocks), classifier
-
-
-def _units(model: nn.Module) -> dict[str, nn.Module]:
-    """Return the modules of an `nn.Sequential` or a ResNet in order, keyed by name; nothing for other models.
-
-    A module that occurs several times is returned several times.
-    """
-    children = _children(model)
-    if isinstance(model, nn.Sequential):
-        return children
-    stages = [child for name, child in children.items() if name.startswith("layer")]
-    if tuple(children) != RESNET or not all(_is_plain(stage, nn.Sequential.forward) for stage in stages):
-        return {}
-    units: dict[str, nn.Module] = {}
-    for name, child in children.items():
-        units |= {f"{name}.{k}": unit for k, unit in _children(child).items()} if child in stages else {name: child}
-    return {**units, "avgpool": nn.Sequential(units["avgpool"], nn.Flatten()), "fc": units["fc"]}
-
-
-def _children(module: nn.Module) -> dict[str, nn.Module]:
-    return {name: child for name, child in module._modules.items() if child is not None}
-
-
-def _is_plain(module: nn.Module, forward: object) -> bool:
-    """Return whether calling the module runs this `forward`, and no hooks."""
-    has_hooks = module._forward_hooks or module._forward_pre_hooks
-    return getattr(module.forward, "__func__", None) is forward and not has_hooks
-
-
-def _is_chain(model: nn.Module) -> bool:
-    """Return whether a model that has `_units` does nothing but call them in order.
-
-    If its own `forward` cannot be traced, warn, and take it for a chain.
-    """
-    its = {getattr(getattr(model, name, None), "__module__", "") for name in ("forward", "_forward_impl")}
-    if _is_plain(model, type(model).forward if its == {"torchvision.models.resnet"} else nn.Sequential.forward):
-        return True
-    try:
-        return tracing.calls_in_order(model, list(_children(model)), flattens=not isinstance(model, nn.Sequential))
-    except SettingError:
-        warnings.warn(f"{type(model).__name__}'s own forward has no part in the blocks", stacklevel=3)
-        return True
+    leaf = torch.zeros((), dtype=logits.dtype, device=logits.device, requires_grad=True)
+    leaf.register_hook(refuse)
+    return logits + leaf

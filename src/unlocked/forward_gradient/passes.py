@@ -6,7 +6,6 @@ passed on to the previous block.
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -28,7 +27,7 @@ from unlocked.vision.predsim import Predsim
 Loss = Callable[[Tensor, Any], Tensor]  # (logits, labels) -> mean loss over the batch, a scalar
 Tensors = dict[str, Tensor]
 UNKNOWN = "so per-sample weight gradients are not known; take averaged, or activity"
-FOLLOWED: WeakSet[nn.Module] = WeakSet()  # modules that `notice_lost` has checked
+FOLLOWED: WeakSet[nn.Module] = WeakSet()  # modules that `check_own_leaves` has checked
 # Layers that leave their inputs as they are, and whose outputs are new tensors
 COPYING = (
     *(nn.Linear, nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.Embedding, nn.AdaptiveAvgPool2d, nn.MaxPool2d, ResidualBlock),
@@ -134,7 +133,7 @@ def forward(
         calls = stack.enter_context(_recorded(block, len(inputs))) if record_calls else []
         stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=low))
         outputs = run(block, copy_if_modified(block, inputs))
-    notice_lost(f"block {index},", block, inputs, outputs)
+    check_own_leaves(f"block {index}", block, inputs, outputs)
     if low:
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
     return BlockPass(index, block, inputs, outputs, calls)
@@ -149,17 +148,21 @@ def run(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor:
     return outputs
 
 
-def notice_lost(kind: str, module: nn.Module, inputs: Tensor, outputs: Tensor) -> None:
-    """Warn, once per module, if its outputs depend on trainable tensors from elsewhere, which get no gradient.
+def check_own_leaves(kind: str, module: nn.Module, inputs: Tensor, outputs: Tensor) -> None:
+    """Raise `SettingError` if the outputs depend on trainable tensors other than `inputs` and the module's parameters.
 
-    That is, on tensors other than `inputs` and the module's own parameters.
+    These would get no gradient. A module that has passed is not checked again.
     """
     if outputs.grad_fn is None or module in FOLLOWED:
         return
+    leaves = [*find_leaves(outputs)]
+    if any(hasattr(inner, "main_input_name") for inner in module.modules()):
+        # For its checkpoints, Hugging Face makes the embedded inputs a leaf.
+        leaves = [leaf for leaf in leaves if isinstance(leaf, nn.Parameter)]
+    if not {id(inputs), *map(id, module.parameters())}.issuperset(map(id, leaves)):
+        problem = "reads another block's features or weights, to which no gradient goes back"
+        raise SettingError(kind, type(module).__name__, f"{problem}: cut elsewhere, or freeze or detach them")
     FOLLOWED.add(module)
-    if not {id(inputs), *map(id, module.parameters())}.issuperset(map(id, find_leaves(outputs))):
-        problem = "reads a tensor with a gradient from elsewhere, such as another block's features or weights"
-        warnings.warn(f"{kind} {type(module).__name__} {problem}: no gradient goes back there", stacklevel=2)
 
 
 def find_leaves(outputs: Tensor) -> Iterator[Tensor]:
@@ -229,7 +232,7 @@ def run_head(
     with torch.set_grad_enabled(gradient or train), frozen_statistics(*[] if update else [auxiliary]):
         with check_inputs_intact(leaf, "auxiliary", auxiliary):
             mean, logits = auxiliary_loss(auxiliary, leaf, labels, loss)
-        notice_lost("the auxiliary net", auxiliary, leaf, logits)
+        check_own_leaves("auxiliary", auxiliary, leaf, logits)
     if mean.numel() != 1:
         raise SettingError("loss", tuple(mean.shape), "must be one number for a batch, the mean over it")
     wanted = [*[leaf] * leaf.requires_grad, *parameters.values(), *of_loss.values(), *[logits] * error]

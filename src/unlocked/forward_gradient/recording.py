@@ -38,15 +38,21 @@ DRAWS = ((random, ("random", "uniform", "randint")), (np.random, ("rand", "rando
 IN_PLACE = (operator.iadd, operator.isub, operator.imul, operator.itruediv, operator.ior, operator.iand)
 
 
-class Whole(nn.Module):
-    """Calls a model with a single argument, so that its other arguments keep their defaults."""
+def side_input(name: str) -> None:
+    """The target of the nodes that stand for side inputs. It is never called."""
 
-    def __init__(self, model: nn.Module) -> None:
+
+class Whole(nn.Module):
+    """Calls a model with its input and the side inputs of these `names`; its other arguments keep their defaults."""
+
+    def __init__(self, model: nn.Module, names: Sequence[str]) -> None:
         super().__init__()
         self.model = model
+        self.names = names
 
     def forward(self, inputs: Any) -> Any:
-        return self.model(inputs)
+        side = {name: inputs.tracer.create_proxy("call_function", side_input, (name,), {}) for name in self.names}
+        return self.model(inputs, **side)
 
 
 @dataclass(frozen=True)
@@ -55,7 +61,7 @@ class Recording:
 
     Attributes:
         whole: The module to which the names in the nodes refer.
-        nodes: In the order of execution: the input first and, unless there was an error, the output last.
+        nodes: In the order of execution: the input, the side inputs, and last, unless there was an error, the output.
         answers: Those to the questions on this path.
         error: What the `forward` raised, or None.
         lost: Effects of the `forward` that the nodes do not have, in words.
@@ -68,7 +74,7 @@ class Recording:
     lost: tuple[str, ...]
 
 
-def paths(model: nn.Module, cuts: Sequence[str], given: Answers = ()) -> Iterator[Recording]:
+def paths(model: nn.Module, cuts: Sequence[str], names: Sequence[str], given: Answers = ()) -> Iterator[Recording]:
     """Yield paths that begin with the `given` answers. After an error, the latest guess is changed first."""
     waiting = deque([(given, False)])
     for number in range(MOST_PATHS):
@@ -77,7 +83,7 @@ def paths(model: nn.Module, cuts: Sequence[str], given: Answers = ()) -> Iterato
         start, agreeing = waiting.popleft()
         # A new thread is free of the caller's modes of torch, such as autocast, forward mode and the compiler.
         with ThreadPoolExecutor(1) as thread:
-            recording = thread.submit(_record_path, model, cuts, start, agreeing).result()
+            recording = thread.submit(_record_path, Whole(model, names), cuts, start, agreeing).result()
         yield recording
         asked = [node.target for node in recording.nodes if "answer" in node.meta]
         others = [
@@ -108,12 +114,13 @@ def _containing(cuts: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(".".join(place[:length]) for place in places for length in range(len(place))))
 
 
-def _record_path(model: nn.Module, cuts: Sequence[str], given: Answers, agreeing: bool) -> Recording:
-    whole = Whole(model)
+def _record_path(whole: Whole, cuts: Sequence[str], given: Answers, agreeing: bool) -> Recording:
+    opened = list_traced_modules(whole.model, cuts)
     tracer = _Tracer(cuts, given, agreeing)
     error = None
     with (
-        _restoring_state(list_traced_modules(model, cuts)) as lost,
+        _restoring_state(opened) as lost,
+        _types_asked(tracer, opened),
         _draws_recorded(tracer),
         never_reentrant(),
         _Operations(tracer),
@@ -155,6 +162,30 @@ def _draws_recorded(tracer: _Tracer) -> Iterator[None]:
         for module, name in ((module, name) for module, names in DRAWS for name in names):
             stack.callback(setattr, module, name, getattr(module, name))
             setattr(module, name, partial(recorded, getattr(module, name)))
+        yield
+
+
+@contextmanager
+def _types_asked(tracer: _Tracer, modules: Sequence[nn.Module]) -> Iterator[None]:
+    """Make `torch.is_tensor`, and `isinstance` in the files of these modules, questions about the true value."""
+
+    def is_instance(value: Any, kind: Any = Tensor) -> bool:
+        if not isinstance(value, fx.Proxy):
+            return isinstance(value, kind)
+
+        def has_type(given: Any) -> bool:
+            return isinstance(given, kind)
+
+        return bool(tracer.create_proxy("call_function", has_type, (value,), {}))
+
+    with ExitStack() as stack:
+        stack.callback(setattr, torch, "is_tensor", torch.is_tensor)
+        torch.is_tensor = is_instance
+        for module in modules:
+            names = getattr(inspect.unwrap(module.forward), "__globals__", {})
+            if "isinstance" not in names and not names.get("__name__", "").startswith("torch."):
+                names["isinstance"] = is_instance
+                stack.callback(names.pop, "isinstance")
         yield
 
 

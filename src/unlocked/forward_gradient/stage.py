@@ -12,12 +12,14 @@ from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 from torch.utils._pytree import tree_map_only
 
-from unlocked.errors import MachineError, SettingError, named
+from unlocked.errors import SettingError, named
+from unlocked.forward_gradient import division, side_inputs
 from unlocked.forward_gradient.forward_mode import compute_jvp
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.messages import Messages
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.module import ForwardGradient
+from unlocked.forward_gradient.parts import ModelPart
 from unlocked.forward_gradient.passes import (
     BlockPass,
     Loss,
@@ -28,11 +30,12 @@ from unlocked.forward_gradient.passes import (
     run,
 )
 from unlocked.forward_gradient.relay import Relay
+from unlocked.forward_gradient.side_inputs import Side
 from unlocked.forward_gradient.spaces import Moving
 from unlocked.settings import plain
 
 _BY_BLOCK = ("blocks", "auxiliaries", "guess_auxiliaries")  # the parts of a state dict that are numbered by block
-_GUESS_STATES = "guess_states._extra_state"
+_GUESS_STATES = "guess_states"
 
 
 class Stage(ForwardGradient):
@@ -45,25 +48,28 @@ class Stage(ForwardGradient):
     - With `target="global"`, `mode="forward_mode"` and one coefficient per block, a tangent for each block travels with
       the activations, and one number for each comes back.
 
-    All ranks create it at the same time, use it in a `with` block, and make the same calls in the same order. Its own
-    `state_dict` has only this stage's part. Not run on a GPU.
+    All ranks create it at the same time, use it in a `with` block, and run the same loop. The batch of a call is the
+    one that the first stage was given. Its `state_dict` has only this stage's part, with the numbers that its blocks
+    have in the whole net. Copies of a stage use the same connections. Not run on a GPU.
 
     Args:
-        blocks: This stage's blocks. They must share no parameter with those of another.
+        blocks: This stage's blocks.
         auxiliaries: One for each block. The last one of the last stage is the classifier.
         method: The estimator, the same on all ranks.
         loss: A function of (logits, labels) that returns the mean over the batch.
         noise: As for `ForwardGradient`.
-        model: The model that `split` has cut, whose names `gather_state_dict` then uses. It is not kept.
+        model: The model of which the blocks are parts. `gather_state_dict` then uses its names, and the division
+            is checked against it, as it is anyway for the blocks of `split`. It is not kept.
         process_group: A gloo group with one rank per stage; None means all ranks.
         queue: Number of batches that may wait to be sent to the next stage, which holds one more.
-        timeout: Seconds for which a stage waits for another.
+        timeout: Seconds that a stage may take from one call to the next.
 
     Attributes:
         is_last (bool): Whether this stage has the classifier.
 
     Raises:
-        SettingError: If the ranks disagree on the method, or it needs a gradient from a later stage.
+        SettingError: If the ranks disagree on the method, or it needs a gradient from a later stage; if the stages do
+            not hold the model once and in order, or two of them share a parameter that is trained.
         MachineError: From any call, if another stage has failed. The message names it, and the group is then unusable.
 
     Examples:
@@ -79,6 +85,7 @@ class Stage(ForwardGradient):
     """
 
     relay: _StageRelay
+    _version = 2  # of the state dict; in 1, the blocks of every stage were numbered from 0
 
     def __init__(
         self,
@@ -98,65 +105,99 @@ class Stage(ForwardGradient):
         self.is_last = self.relay.is_last
         try:
             super().__init__(blocks, auxiliaries, method, loss, noise)
+            if self._messages.size > 1:
+                division.check_self_contained(self)
         except Exception as error:
             self._messages.abort(named(error))
             raise
         settings = plain(method) | {"averaged": method.is_averaged, "normalise": method.is_normalised}
-        stages = self._messages.exchange("start", (settings | {"model": model is not None}, len(blocks)))
-        _check_agreement([settings for settings, _ in stages])
+        settings["model"] = model is not None
+        own = settings, division.describe_share(self, model), len(blocks), super()._list_side_names()
+        of_stages, shares, counts, names = zip(*self._messages.exchange("start", own), strict=True)
+        _check_agreement(of_stages)
         _check_unlocked(method)
-        self.relay.offset = sum(count for _, count in stages[: self._messages.rank])
+        division.check_division(shares)
+        self._side_names: set[str] = set().union(*names)
+        self._number_from(sum(counts[: self._messages.rank]))
         self._names = None if model is None else _match_names(self, model)
-        self._received = ""  # the call for which the previous stage has sent the latest batch
+        self._has_received = False
 
-    def receive(self, loader: Iterable[tuple[Tensor, Any]] | None = None) -> Iterator[tuple[Tensor, Any]]:
-        """Yield this stage's inputs and the labels, batch by batch. Pass each to `backward` or `predict`.
+    def _number_from(self, offset: int) -> None:
+        """Give the modules names that no other stage uses."""
+        self.relay.offset = offset
+        for part in _BY_BLOCK:
+            if (modules := getattr(self, part)) is not None:
+                setattr(self, part, _Numbered(modules, offset))
+        if offset and _GUESS_STATES in self._modules:
+            self.add_module(f"{_GUESS_STATES}_{offset}", self._modules.pop(_GUESS_STATES))
+
+    def _load_from_state_dict(self, state: dict[str, Any], prefix: str, metadata: dict[str, Any], *rest: Any) -> None:
+        keys = [key.removeprefix(prefix) for key in state if key.startswith(prefix)]
+        numbers = {int(key.split(".")[1]) for key in keys if key.startswith(_BY_BLOCK)}
+        is_from_zero = numbers and min(numbers) < self.relay.offset and max(numbers) < len(self.blocks)
+        if metadata.get("version", 1) == 1 and is_from_zero:
+            state |= {prefix + _renumber(key, self.relay.offset): state.pop(prefix + key) for key in keys}
+        super()._load_from_state_dict(state, prefix, metadata, *rest)
+
+    def _list_side_names(self) -> set[str]:
+        return self._side_names
+
+    def receive(self, loader: Iterable[Any] | None = None) -> Iterator[Any]:
+        """Yield the batches of the first stage's loader, so that the loop over them runs alike on all stages.
 
         Args:
-            loader: Pairs of inputs and labels, of any sizes. Only the first stage reads it.
+            loader: Batches of any form that can be pickled. Only the first stage reads it.
         """
-        rank = self._messages.rank
-        if rank == 0:
-            if loader is None:
-                raise SettingError("loader", None, "must yield pairs of inputs and labels on the first stage")
-            yield from loader
-        device = next(self.parameters(), torch.empty(0)).device
-        while rank:
-            self._received, batch = self._messages.receive(rank - 1, "backward", "predict", "the end", device=device)
-            if batch is None:
-                break
+        if self._messages.rank:
+            loader = self._receive_batches()
+        elif loader is None:
+            raise SettingError("loader", None, "must yield the batches on the first stage")
+        self._has_received = True
+        for batch in loader:
+            self.relay.send_on("a batch", batch)
             yield batch
         self.relay.send_on("the end")
 
-    def _check_call(self, call: str) -> None:
-        received, self._received = self._received, ""
-        if (rank := self._messages.rank) and received != call:
-            raise MachineError(f"stage {rank} calls {call} without a batch for that from `receive`")
+    def _receive_batches(self) -> Iterator[Any]:
+        while (message := self.relay.receive("a batch", "the end"))[0] == "a batch":
+            yield message[1]
 
-    def backward(self, inputs: Tensor, labels: Any, accumulate: bool = False) -> Tensor:
-        """Send the outputs for `inputs` on with the `labels`, and set `.grad`, or add to it with `accumulate`.
+    def _take_batch(self, call: str, inputs: Tensor | None, labels: Any, side: Side) -> tuple[Tensor, Any, Side]:
+        """Return inputs, labels and side inputs: the given ones on the first stage, else those of the stage before."""
+        if self._messages.size > 1 and not self._has_received:
+            raise SettingError("call", call, "needs the same batch on all stages: loop over stage.receive(loader)")
+        if self._messages.rank:
+            inputs, labels, side = self.relay.receive_outputs(call)
+        inputs, self.relay.side = self._check_batch(inputs, side)
+        return inputs, labels, self.relay.side
+
+    def backward(
+        self, inputs: Tensor | None = None, labels: Any = None, accumulate: bool = False, **side: Any
+    ) -> Tensor:
+        """Take the batch through this stage's blocks, and set `.grad`, or add to it with `accumulate`.
 
         Returns the losses of this stage's auxiliary nets.
         """
-        self._check_call("backward")
-        return super().backward(inputs, labels, accumulate)
+        inputs, labels, side = self._take_batch("backward", inputs, labels, side)
+        return super().backward(inputs, labels, accumulate, **side)
 
     @torch.no_grad()
-    def predict(self, inputs: Tensor, labels: Any = None) -> Tensor:
-        """Send the outputs for `inputs` on with the `labels`, and return the logits of this stage's last auxiliary net.
+    def predict(self, inputs: Tensor | None = None, labels: Any = None, **side: Any) -> Tensor:
+        """Take the batch through this stage's blocks, and return the logits of its last auxiliary net.
 
         On the last stage, these are the net's. Call `eval()` first, as for any module.
         """
-        self._check_call("predict")
-        for block in self.blocks:
-            inputs = run(block, inputs)
-        self.relay.send_on("predict", (inputs, labels))
-        return run(self.auxiliaries[-1], inputs, "auxiliary")
+        features, labels, side = self._take_batch("predict", inputs, labels, side)
+        with side_inputs.passing(side, [self.blocks, self.auxiliaries]):
+            for block in self.blocks:
+                features = run(block, features)
+            self.relay.send_outputs("predict", features, labels)
+            return run(self.auxiliaries[-1], features, "auxiliary")
 
-    def forward(self, inputs: Tensor, labels: Any = None) -> Tensor:
+    def forward(self, *batch: Any, **side: Any) -> Tensor:
         raise SettingError("call", "stage(inputs)", "would leave the other stages out: use `backward` or `predict`")
 
-    def measure(self, inputs: Tensor, labels: Any) -> Any:
+    def measure(self, *batch: Any, **side: Any) -> Any:
         raise SettingError("call", "measure", "needs the true gradient: load `gather_state_dict()` in one process")
 
     def gather_state_dict(self) -> dict[str, Any]:
@@ -165,14 +206,12 @@ class Stage(ForwardGradient):
         It loads into the `model` that was given or, without one, into a `ForwardGradient` of all blocks.
         """
         own = tree_map_only(Tensor, lambda tensor: tensor.to("cpu", copy=True), dict(self.state_dict()))
-        if self._names is None:
-            own = {_renumber(key, self.relay.offset): value for key, value in own.items()}
-        else:
+        if self._names is not None:
             own = {name: own[key] for name, key in self._names.items()}
         parts = self._messages.exchange("gather_state_dict", own)
         whole = {key: value for part in parts for key, value in part.items()}
-        if _GUESS_STATES in whole:
-            whole[_GUESS_STATES] = [state for part in parts for state in part[_GUESS_STATES]]
+        if self._names is None and (keys := [key for key in whole if key.startswith(_GUESS_STATES)]):
+            whole[keys[0]] = [state for key in keys for state in whole.pop(key)]
         return whole
 
     def close(self) -> None:
@@ -191,6 +230,18 @@ class Stage(ForwardGradient):
             self._messages.abort(named(error))
 
 
+class _Numbered(nn.ModuleList):
+    """A list of modules whose names count from `first`."""
+
+    def __init__(self, modules: Iterable[nn.Module], first: int) -> None:
+        super().__init__()
+        for number, module in enumerate(modules, first):
+            self.add_module(str(number), module)
+
+    def __getitem__(self, index: Any) -> Any:
+        return [*self][index]
+
+
 class _StageRelay(Relay):
     """Sends a stage's outputs on and, for the global target, the tangents of all blocks so far."""
 
@@ -198,20 +249,41 @@ class _StageRelay(Relay):
         self.is_last = messages.rank == messages.size - 1
         self._messages = messages
         self._stage = stage
+        self.side: Side = {}  # of the current batch
         self._tangents: dict[int, Tensor] = {}  # at this stage's output, by its own blocks
 
     def send_on(self, kind: str, content: Any = None) -> None:
         if not self.is_last:
             self._messages.send(self._messages.rank + 1, kind, content)
 
+    def receive(self, *kinds: str) -> tuple[str, Any]:
+        device = next(self._stage.parameters(), torch.empty(0)).device
+        return self._messages.receive(self._messages.rank - 1, *kinds, device=device)
+
+    def send_outputs(self, call: str, outputs: Tensor, labels: Any) -> None:
+        """Send the outputs on, with all else that the next stage needs of this batch."""
+        handed = [part.shared.handed.get(part.index + 1) for part in self._list_parts()[-1:]]
+        self.send_on(call, (outputs, labels, self.side, handed))
+
+    def receive_outputs(self, call: str) -> tuple[Tensor, Any, Side]:
+        outputs, labels, side, handed = self.receive(call)[1]
+        for part, values in zip(self._list_parts(), handed, strict=False):
+            if part.index:
+                part.shared.handed[part.index] = tree_map_only(torch.device, lambda _: outputs.device, values)
+        return outputs, labels, side
+
+    def _list_parts(self) -> list[ModelPart]:
+        chain = nn.ModuleList([self._stage.blocks, self._stage.auxiliaries[-1] if self.is_last else None])
+        return [module for module in chain.modules() if isinstance(module, ModelPart)]
+
     def pass_on(self, step: BlockPass, labels: Any) -> None:
         if step.index == len(self._stage.blocks) - 1:
-            self.send_on("backward", (step.outputs, labels))
+            self.send_outputs("backward", step.outputs, labels)
 
     def defer(self, step: BlockPass, moving: Moving) -> Tensor:
         zero = step.outputs.new_zeros(())
         with torch.no_grad(), frozen_statistics(self._stage):
-            self._tangents[step.index] = compute_jvp(
+            self._tangents[self.offset + step.index] = compute_jvp(
                 lambda amount: self._follow(moving(amount), step.index + 1), zero, zero + 1
             )
         return zero + 1
@@ -230,7 +302,7 @@ class _StageRelay(Relay):
         if not _needs_tangents(self._stage.method):
             return
         messages = self._messages
-        earlier = messages.receive(messages.rank - 1, "tangents", device=inputs.device)[1] if messages.rank else []
+        earlier = self.receive("tangents")[1] if messages.rank else []
         with torch.no_grad(), frozen_statistics(self._stage):
             by_stage = tree_map_only(
                 Tensor, lambda tangent: compute_jvp(lambda at: self._follow(at, 0, labels), inputs, tangent), earlier
@@ -294,5 +366,8 @@ def _match_names(stage: nn.Module, model: nn.Module) -> dict[str, str]:
 
 
 def _renumber(key: str, offset: int) -> str:
+    """Return the key that one of a stage whose blocks were numbered from 0 has now."""
     part, number, *rest = key.split(".")
+    if part == _GUESS_STATES:
+        return f"{part}_{offset}.{number}"
     return ".".join([part, str(int(number) + offset), *rest]) if part in _BY_BLOCK else key

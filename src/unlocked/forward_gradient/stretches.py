@@ -15,7 +15,7 @@ from unlocked.forward_gradient.recording import Recording, changes_in_place
 
 # Operations by what they need of their arguments: only shape and type of the first, or of all but the first.
 OF_SHAPE = {
-    *("shape", "size", "dim", "ndim", "numel", "len", "dtype", "device", "is_cuda", "is_floating_point"),
+    *("shape", "size", "dim", "ndim", "numel", "len", "dtype", "device", "is_cuda", "is_floating_point", "has_type"),
     *("zeros_like", "ones_like", "full_like", "empty_like", "rand_like", "randn_like"),
     *("new_zeros", "new_ones", "new_full", "new_empty", "new_tensor"),
 }
@@ -42,8 +42,8 @@ class Path:
         self.recording = recording
         self.nodes = recording.nodes
         self.places = {node: place for place, node in enumerate(self.nodes)}
-        self.starts = [1, *starts, len(self.nodes) - 1]
-        self.of_inputs = {self.nodes[0]}
+        self.starts = [1 + len(recording.whole.names), *starts, len(self.nodes) - 1]
+        self.of_inputs = {*self.nodes[: self.starts[0]]}
         self.with_gradient = {self.nodes[0]}
         self._readers: dict[fx.Node, list[fx.Node]] = {node: [] for node in self.nodes}
         for node in self.nodes[1:]:
@@ -138,6 +138,9 @@ def divide_at_cuts(recording: Recording, cuts: Sequence[str], later: Sequence[se
     """
     if recording.error is not None:
         raise recording.error
+    if recording.lost:
+        right = f"has a forward that {recording.lost[0]}, which its blocks would not: move that into one of its modules"
+        raise SettingError("model", type(recording.whole.model).__name__, right)
     starts = [_start(recording, cut, modules) for cut, modules in zip(cuts, later, strict=True)]
     if any(a > b for a, b in pairwise(starts)):
         raise out_of_order(cuts)
@@ -148,7 +151,7 @@ def later_modules(recordings: Sequence[Recording], cuts: Sequence[str]) -> list[
     """Return for every cut the modules that are only called from there on, on the longest path that has all cuts."""
     for one in sorted(recordings, key=lambda one: -len(one.nodes)):
         starts = [next(_inside(one, cut), 0) for cut in cuts]
-        if all(a < b for a, b in pairwise([1, *starts, len(one.nodes) - 1])):
+        if all(a < b for a, b in pairwise([1 + len(one.whole.names), *starts, len(one.nodes) - 1])):
             return [_modules(one.nodes[start:]) - _modules(one.nodes[:start]) for start in starts]
     raise out_of_order(cuts)
 

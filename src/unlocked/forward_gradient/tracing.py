@@ -7,8 +7,8 @@ parameters alone is computed again.
 
 from __future__ import annotations
 
+import inspect
 import operator
-import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -21,6 +21,7 @@ from torch.utils.checkpoint import checkpoint
 
 from unlocked.errors import SettingError, choose, named
 from unlocked.forward_gradient import recording, stretches
+from unlocked.forward_gradient.parts import ModelPart, SharedForward
 from unlocked.forward_gradient.recording import Answers, Recording
 from unlocked.forward_gradient.stretches import Path
 
@@ -60,9 +61,14 @@ def cut(model: nn.Module, at: Sequence[int | str]) -> list[nn.Module]:
         model, cuts, stretches.later_modules([recording for recordings in modes for recording in recordings], cuts)
     )
     paths = [path for recordings in modes for path in forward.valid(iter(recordings))]
-    for lost in dict.fromkeys(lost for path in paths for lost in path.recording.lost):
-        warnings.warn(f"{type(model).__name__}'s own forward {lost}, which the blocks do not", stacklevel=3)
     return [Part(forward, index, paths) for index in range(len(cuts) + 1)]
+
+
+def _list_required(model: nn.Module) -> tuple[str, ...]:
+    """Return the names of the side inputs without which a model cannot be called."""
+    parameters = [*inspect.signature(model.forward).parameters.values()][1:]
+    named = [one for one in parameters if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY)]
+    return tuple(one.name for one in named if one.default is one.empty)
 
 
 def _in_both_modes(model: nn.Module, cuts: Sequence[str]) -> list[list[Recording]]:
@@ -73,7 +79,7 @@ def _in_both_modes(model: nn.Module, cuts: Sequence[str]) -> list[list[Recording
         for training in (True, False):
             for module in before:
                 module.training = training
-            modes.append(list(recording.paths(model, cuts)))
+            modes.append(list(recording.paths(model, cuts, _list_required(model))))
     finally:
         for module, training in before.items():
             module.training = training
@@ -91,23 +97,23 @@ class Progress:
     """How far a batch has come through the `forward`."""
 
     settings: tuple[Any, ...]  # see `Forward.settings`
+    names: tuple[str, ...]  # of the side inputs
     answers: Answers = ()
     values: dict[int, Any] = field(default_factory=dict)  # keyed by the place of their node
 
 
-class Forward:
+class Forward(SharedForward):
     """The `forward` of a model, which all of its parts share: the known paths, and what they hand to each other."""
 
     def __init__(self, model: nn.Module, cuts: Sequence[str], later: Sequence[set[str]]) -> None:
-        self.model = model
+        super().__init__(model, recording.list_traced_modules(model, cuts))
         self.cuts = cuts
         self.later = later
-        self.opened = recording.list_traced_modules(model, cuts)
+        self.required = _list_required(model)
         self.paths: list[tuple[tuple[Any, ...], Path]] = []  # with the settings under which they were recorded
-        self.handed: dict[int, Progress] = {}  # keyed by the part that is next
 
     def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "paths": [], "handed": {}}
+        return {**super().__getstate__(), "paths": []}
 
     def settings(self) -> tuple[Any, ...]:
         """Return the plain attributes that the recorded code may read, such as `training` or a rate of dropout."""
@@ -117,9 +123,10 @@ class Forward:
     def path(self, progress: Progress) -> Path:
         """Return a path that agrees with the answers so far."""
         for settings, path in self.paths:
-            if settings == progress.settings and path.recording.answers[: len(progress.answers)] == progress.answers:
+            is_alike = settings == progress.settings and path.recording.whole.names == progress.names
+            if is_alike and path.recording.answers[: len(progress.answers)] == progress.answers:
                 return path
-        path = next(self.valid(recording.paths(self.model, self.cuts, progress.answers)))
+        path = next(self.valid(recording.paths(self.model, self.cuts, progress.names, progress.answers)))
         self.paths = [(progress.settings, path), *self.paths[: KEPT - 1]]
         return path
 
@@ -139,33 +146,26 @@ class Forward:
             raise errors[0]
 
 
-class Part(nn.Module):
-    """The stretch of a model's `forward` between two cuts. Its modules have the model's names, after `model.`."""
+class Part(ModelPart):
+    """A part that runs a stretch of recorded nodes."""
+
+    shared: Forward
 
     def __init__(self, forward: Forward, index: int, paths: Sequence[Path]) -> None:
-        super().__init__()
-        self.shared = forward
-        self.index = index
-        self.training = forward.model.training
+        super().__init__(forward, index)
         for path in paths:
             for name in path.names(index):
                 self._adopt(path.recording.whole, name)
 
-    def train(self, mode: bool = True) -> Part:
-        """Set the mode of this part's modules, and the `self.training` that the model's own `forward` reads."""
-        for module in self.shared.opened:
-            module.training = mode
-        super().train(mode)
-        return self
-
-    def forward(self, inputs: Any) -> Any:
+    def forward(self, inputs: Any, **side: Any) -> Any:
         run = torch.compiler.disable(self._run, recursive=False) if torch.compiler.is_compiling() else self._run
-        return run(inputs)
+        return run(inputs, side)
 
-    def _run(self, inputs: Any) -> Any:
-        progress = Progress(self.shared.settings())
-        if (handed := self.shared.handed.get(self.index)) and handed.settings == progress.settings:
-            progress = Progress(handed.settings, handed.answers, dict(handed.values))
+    def _run(self, inputs: Any, side: dict[str, Any]) -> Any:
+        names = self.shared.required if self.index else tuple(side)
+        progress = Progress(self.shared.settings(), names, (), dict(enumerate(side.values(), 1)))
+        if (handed := self.shared.handed.get(self.index)) and handed["settings"] == progress.settings:
+            progress = Progress(**handed | {"values": dict(handed["values"])})
         path = self.shared.path(progress)
         place = path.starts[self.index]
         if len(progress.answers) != sum("answer" in node.meta for node in path.nodes[:place]):
@@ -177,7 +177,7 @@ class Part(nn.Module):
             place += 1
         if self.index == len(self.shared.cuts):
             return fx.node.map_arg(path.nodes[-1].args[0], lambda node: self._value(path, node, progress, device))
-        self.shared.handed[self.index + 1] = Progress(progress.settings, progress.answers, path.aside(progress.values))
+        self.shared.handed[self.index + 1] = vars(progress) | {"values": path.aside(progress.values)}
         return self._value(path, path.nodes[path.entering[self.index + 1]], progress, device)
 
     def _step(self, path: Path, place: int, progress: Progress, device: str) -> Path:
@@ -228,26 +228,6 @@ class Part(nn.Module):
                     right = f"now uses {name.removeprefix('model.')}, which it did not when it was cut: split it again"
                     raise SettingError("model", type(self.shared.model).__name__, right) from None
         return value
-
-    def _adopt(self, source: nn.Module, name: str) -> None:
-        """Register what `source` has under this dotted name, under the same name."""
-        *steps, last = name.split(".")
-        holder: nn.Module = self
-        for step in steps:
-            source = getattr(source, step)
-            if step not in holder._modules:
-                holder.add_module(step, nn.Module())
-            holder = holder._modules[step]
-            if holder is source:
-                return
-        value = getattr(source, last)
-        if isinstance(value, (nn.Module, nn.Parameter)):
-            setattr(holder, last, value)
-        elif isinstance(value, Tensor):
-            holder.register_buffer(last, value)
-
-    def _out_of_turn(self) -> SettingError:
-        return SettingError("block", self.index, "reads sizes or masks of the blocks before it: run those first")
 
 
 def _plain(value: Any) -> Any:

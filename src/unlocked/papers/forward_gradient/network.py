@@ -14,8 +14,8 @@ from torch.nn.functional import cross_entropy
 
 from unlocked import registry, seeding
 from unlocked.forward_gradient import guesses
-from unlocked.forward_gradient._guess_state import GuessStates
 from unlocked.forward_gradient.estimator import Estimate, estimate
+from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.passes import copy_if_modified
 from unlocked.papers.forward_gradient.settings import ForwardRun, Trained
 from unlocked.vision import auxiliary, blocks, evaluate

@@ -1,0 +1,71 @@
+"""Checks that stages hold a net once and in order, and that nothing but their messages connects them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import combinations, pairwise
+
+from torch import nn
+from torch.utils._pytree import tree_leaves
+
+from unlocked.errors import SettingError
+from unlocked.forward_gradient.module import ForwardGradient
+from unlocked.forward_gradient.parts import list_origins
+
+
+@dataclass
+class Share:
+    """What a stage holds of the model, as far as `split` or the given model tell.
+
+    Attributes:
+        places: The index of each of its parts, with the number of the model's blocks.
+        held: The names of its parameters in the model.
+        trained: The names of those that it trains.
+        wanted: The names of all parameters of the given model; empty without one.
+    """
+
+    places: list[tuple[int, int]]
+    held: set[str]
+    trained: set[str]
+    wanted: set[str]
+
+
+def describe_share(stage: ForwardGradient, model: nn.Module | None) -> Share:
+    """Return a stage's share of the model."""
+    wanted = {} if model is None else dict(model.named_parameters())
+    named = wanted or {name: p for origin in list_origins([stage]) for name, p in origin.parameters.items()}
+    own = {*stage.parameters()}
+    held = {name for name, parameter in named.items() if parameter in own}
+    chain = [*stage.blocks, stage.auxiliaries[-1]] if stage.relay.is_last else stage.blocks
+    places = [(origin.index, origin.blocks) for origin in list_origins(chain)]
+    return Share(places, held, {name for name in held if named[name].requires_grad}, {*wanted})
+
+
+def check_division(shares: Sequence[Share]) -> None:
+    """Raise `SettingError` unless the stages hold the whole model in order, and train each parameter in one place."""
+    places = [place for share in shares for place in share.places]
+    # Without a model to gather, its classifier may be replaced by another.
+    spare = 0 if shares[0].wanted else 1
+    for (index, blocks), following in pairwise([(0, 0), *places, (0, 0)]):
+        if following != (index + 1, blocks) and not (following[0] == 0 and index >= blocks - spare):
+            right = f"must be the parts 0 to {places[0][1]} of the model, the last being its classifier, once in order"
+            raise SettingError("blocks of the stages", [[index for index, _ in one.places] for one in shares], right)
+    if not places and (missing := shares[0].wanted.difference(*(share.held for share in shares))):
+        raise SettingError("parameter", min(missing), "is in no stage: divide the whole model among them")
+    for (rank, one), (later, other) in combinations(enumerate(shares), 2):
+        if shared := (one.trained & other.held) | (one.held & other.trained):
+            right = f"is in the stages {rank} and {later}, where it would drift apart: untie or freeze it"
+            raise SettingError("parameter", min(shared), right)
+
+
+def check_self_contained(stage: ForwardGradient) -> None:
+    """Raise `SettingError` if a stage reads what only another would keep up to date."""
+    if isinstance(stage.loss, nn.Module) and any(p.requires_grad for p in stage.loss.parameters()):
+        raise SettingError("loss", type(stage.loss).__name__, "would only learn in the last stage: freeze it")
+    own = {*stage.modules()}
+    for module in stage.modules():
+        for name, value in vars(module).items():
+            if any(isinstance(leaf, nn.Module) and leaf not in own for leaf in tree_leaves(value)):
+                right = "is a module outside this stage, which sees no batch here: pass masks as side inputs"
+                raise SettingError("attribute", f"{type(module).__name__}.{name}", right)
