@@ -185,6 +185,7 @@ class WandbServer:
         states = {None: "running", 0: "finished"}
         last = first + given["perPage"]
         nodes = [{"name": run["name"], "projectId": 1, "state": states.get(run["exit"], "failed")} for run in runs]
+        nodes = [node | {"summaryMetrics": json.dumps(run["summary"])} for node, run in zip(nodes, runs, strict=True)]
         edges = [{"node": node, "cursor": str(place)} for place, node in enumerate(nodes, start=1)]
         page = {"edges": edges[first:last], "pageInfo": END | {"hasNextPage": last < len(runs)}}
         return {"project": {"runCount": len(runs), "runs": page}}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import math
 import os
@@ -17,16 +18,19 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import wandb
 
 from comparison import StopAfter, assert_same_record, train_here
-from fakes import WandbServer, wandb_here, wandb_server
+from fakes import SMALL, WandbServer, wandb_here, wandb_server
 from unlocked.errors import Interrupted
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
+from unlocked.planning.plan import Plan
+from unlocked.report.sources import Sources
 from unlocked.store import integrity, record
 from unlocked.store.record import Record
-from unlocked.tracking import logger
-from unlocked.training import recorder
+from unlocked.tracking import logger, sync
+from unlocked.training import recorder, runner
 
 MakeRun = Callable[..., Run]
 WANDB = Path(sys.executable).with_name("wandb")
@@ -50,8 +54,6 @@ def mirrored(folder: Path) -> dict[int, dict[str, Any]]:
 @pytest.fixture(scope="module")
 def tracked(tiny_run: MakeRun, data_of: Callable, tmp_path_factory: pytest.TempPathFactory) -> Record:
     """The record of a run that has an offline W&B run."""
-    from unlocked.training import runner
-
     run = tiny_run({"runtime.wandb": "offline"})
     results = tmp_path_factory.mktemp("tracked")
     runner.train_one(run, results, data_of(run), ["acid_table_4"], None)
@@ -118,7 +120,7 @@ def test_wandb_is_offline_unless_asked_otherwise_and_imported_late() -> None:
 
 def test_log_and_finish(tiny_run: MakeRun, tmp_path: Path) -> None:
     """Scalars and sequences become rows; the summary has the last value of each scalar, or None if it is not finite."""
-    data: Any = SimpleNamespace(name="digits", source="here", checksum="0", copies="")
+    data: Any = SimpleNamespace(name="digits", source="here", checksum="0", copies="", digest="1")
     run = tiny_run(seed=3)
     made = recorder.Recorder(integrity.folder_of(tmp_path, run), run)
     made.log(Measurement({"loss": 2, "accuracy": [0.1, 0.2]}, 0, 0.0, 0.0))
@@ -237,7 +239,6 @@ def test_a_run_online(tiny_run: MakeRun, data_of: Callable, results: Path, serve
     (first,) = server.runs.values()
     assert (steps(first), first["exit"], first["displayName"]) == (expected, 0, run.id)
     shutil.rmtree(one.folder)
-    time.sleep(1)  # ids contain the time in seconds
     train_here(run, results, data_of(run))
     assert [steps(own) for own in server.runs.values()] == [expected] * 2
 
@@ -252,50 +253,109 @@ def test_a_run_that_was_deleted_while_it_was_stopped(
         train_here(run, results, data_of(run), StopAfter(3))
     server.delete_runs()
     monkeypatch.setattr(logger, "OWN", logger.OWN | {"init_timeout": 10})  # until then, W&B's client tries again
-    monkeypatch.setattr(logger, "time", SimpleNamespace(time=lambda: 2e9))
     one = train_here(run, results, data_of(run))
     assert [steps(own) for own in server.runs.values()] == [one.series("test_loss")["step"].tolist()]
 
 
-def test_ids_fit_and_those_that_did_stay(tiny_run: MakeRun, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(logger, "time", SimpleNamespace(time=lambda: 0x6B000000))
-    assert logger.id_of(tiny_run(), tmp_path, continued=False) == f"{tiny_run().id}-6b000000"
+def test_ids_fit_and_those_that_did_stay(tiny_run: MakeRun) -> None:
+    assert logger.name_training(tiny_run(), 0.5).rpartition("-")[0] == tiny_run().id
     assert logger.fit_name("x" * 64) == "x" * 64
     unusual = {"dynamics": "released", "init": "mean_of_independent", "pairing": "availability"}
-    names = {logger.id_of(tiny_run(unusual, seed=seed), tmp_path, continued=False) for seed in range(3)}
+    names = {logger.name_training(tiny_run(unusual, seed=seed), 0.5) for seed in range(3)}
     assert [len(name) for name in names] == [64] * 3
     assert logger.fit_name("a/b") != logger.fit_name("a:b") != "a:b"
 
 
+@pytest.fixture(scope="module")
+def plan() -> Plan:
+    return Plan("quick", [*SMALL, "acid.training.optim.epochs=3"], {"wandb": "disabled"}, ["acid_figure_1"])
+
+
+@pytest.fixture
+def train_leg(plan: Plan) -> Callable[..., None]:
+    """Return a function that trains the plan's first run in a folder of results, in a mode of W&B, up to an epoch."""
+    run = next(iter(plan.runs.values()))
+
+    def train(results: Path, mode: str, until: int | None = None) -> None:
+        runtime = dataclasses.replace(run.runtime, wandb=mode, until=until)
+        runner.train([dataclasses.replace(run, runtime=runtime)], results)
+
+    return train
+
+
+def upload(plan: Plan, results: Path) -> None:
+    sync.upload(Sources(plan, results, results / "figures"), {"entity": "team", "project": "unlocked"})
+
+
+def carry(results: Path, elsewhere: Path) -> Path:
+    """Copy results without the files of W&B, as a pack does."""
+    return shutil.copytree(results, elsewhere, ignore=shutil.ignore_patterns("*wandb"))
+
+
+def assert_is_whole(server: WandbServer, plan: Plan, results: Path) -> None:
+    """Check that W&B has one run, with every evaluation and the final values of the only record."""
+    (one,) = Sources(plan, results, results / "figures").records
+    (sent,) = server.runs.values()
+    assert steps(sent) == sorted({*steps(sent)})
+    curve = {row["_step"]: row["test_loss"] for row in sent["history"] if "test_loss" in row}
+    assert curve == pytest.approx(dict(one.series("test_loss")[["step", "value"]].to_numpy()))
+    assert (sent["exit"], sent["summary"]["status"]) == (0, "completed")
+    assert {name: sent["summary"][name] for name in one.summary["metrics"]} == pytest.approx(one.summary["metrics"])
+
+
+@pytest.mark.parametrize(
+    "modes", [("online", "online", "offline"), ("offline", "offline", "online"), ("disabled", "online", "disabled")]
+)
+def test_a_run_that_pauses_and_travels_is_one_run(
+    plan: Plan, train_leg: Callable, tmp_path: Path, server: WandbServer, modes: tuple[str, ...]
+) -> None:
+    """Each part is trained on another machine. Uploads from earlier ones take nothing from the latest state."""
+    first, second, third = (tmp_path / name for name in ("first", "second", "third"))
+    train_leg(first, modes[0], until=1)
+    upload(plan, first)
+    (sent,) = server.runs.values()
+    assert sent["summary"]["status"] == "unfinished"
+    before = steps(sent)
+    train_leg(carry(first, second), modes[1], until=2)
+    upload(plan, second)
+    assert steps(sent)[-1] > before[-1]
+    train_leg(carry(second, third), modes[2])
+    for results in (third, first):
+        upload(plan, results)
+        assert_is_whole(server, plan, third)
+    train_leg(first, "online", until=2)
+    assert_is_whole(server, plan, third)
+
+
+def test_a_run_keeps_the_id_that_an_earlier_release_gave_it(
+    plan: Plan, train_leg: Callable, results: Path, server: WandbServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as earlier:
+        earlier.setattr(logger, "name_training", lambda run, _: f"{run.id}-6b000000")
+        train_leg(results, "online", until=1)
+    train_leg(results, "offline")
+    upload(plan, results)
+    assert_is_whole(server, plan, results)
+
+
 def test_an_upload_that_takes_too_long(
-    tiny_run: MakeRun,
-    data_of: Callable,
+    plan: Plan,
+    train_leg: Callable,
     results: Path,
     server: WandbServer,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """The record is written before the upload ends, and one line has the command that uploads the rest later."""
-    run = tiny_run({"runtime.wandb": "online"})
-    there = []
-    finished = logger.finish_run
-    stream = server.stream
-    monkeypatch.setattr(logger, "SECONDS_TO_UPLOAD", 1)
-    monkeypatch.setattr(
-        logger,
-        "finish_run",
-        lambda *given: there.append(record.load(integrity.folder_of(results, run))) or finished(*given),
-    )
-    monkeypatch.setattr(server, "stream", lambda *_: time.sleep(4))
-    train_here(run, results, data_of(run))
-    monkeypatch.setattr(server, "stream", stream)
-    assert there
+    """The training ends without it, and one line has the command that uploads the rest later."""
+    with monkeypatch.context() as slow:
+        slow.setattr(logger, "SECONDS_TO_UPLOAD", 1)
+        slow.setattr(server, "stream", lambda *_: time.sleep(4))
+        train_leg(results, "online")
+        wandb.teardown()  # as the process ends
     (line,) = [line for line in capsys.readouterr().err.splitlines() if "W&B" in line]
-    command = line.partition("continue it: ")[2].split()
-    assert command[:3] == ["wandb", "sync", "--include-online"]
-    subprocess.run([WANDB, *command[1:]], check=True, capture_output=True, timeout=120)
-    (sent,) = server.runs.values()
-    assert steps(sent) == there[0].series("test_loss")["step"].tolist()
+    assert line.endswith("unlocked report --wandb --upload --scale quick")
+    upload(plan, results)
+    assert_is_whole(server, plan, results)
 
 
 def test_online_without_a_key_on_a_terminal(tiny_run: MakeRun, config_file: Callable, tmp_path: Path) -> None:

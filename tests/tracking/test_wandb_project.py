@@ -3,9 +3,7 @@
 import dataclasses
 import json
 import math
-import re
 import shutil
-from contextlib import nullcontext
 
 import pytest
 from wandb_workspaces.reports.v2.internal import Spec
@@ -13,13 +11,16 @@ from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 
 from fakes import SMALL, fake_record, fake_sources, wandb_here
 from scales import read_plan
+from unlocked import cli, revision
 from unlocked.errors import DataError
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
 from unlocked.report.sources import FIGURES, Sources, read_runs
 from unlocked.store import archive
-from unlocked.tracking import logger, reports, summary_run, sync
+from unlocked.tracking import logger, reports, sync
+
+TO = {"entity": "team", "project": "unlocked"}
 
 
 @pytest.fixture(scope="module")
@@ -82,7 +83,6 @@ def points(config, run):
 def uploaded(sources, monkeypatch, home):
     """Upload to a fake server, check that every panel has data and no diverged run, and return the runs by name."""
     with wandb_here(monkeypatch, home) as server:
-        sync.create_missing_runs(sources)
         reports.upload(sources)
     drawn = [(own, selected(server, own), panel["config"]) for own, panels in grids(server) for panel in panels]
     assert len(drawn) > 10
@@ -114,50 +114,53 @@ def test_runs_without_shipped_histories_are_marked_and_diverged_ones_in_no_mean(
     assert "Not shown: 1 run that diverged" in report
 
 
-@pytest.mark.parametrize(("losses", "rows", "waiting"), [(1, 2, 0), (2, 0, 1)])
-def test_a_run_that_is_marked_as_sent_but_did_not_arrive(three, monkeypatch, tmp_path, capsys, losses, rows, waiting):
-    """It is sent again. If it is lost again, it waits for the next upload."""
+def test_a_run_that_did_not_arrive_fails_the_upload_and_goes_with_the_next(three, monkeypatch, tmp_path, capsys):
     name = three.finished[0].run_id
-    ends = []
     with wandb_here(monkeypatch, tmp_path) as server:
         receive = server.stream
-
-        def lose(run, sent):
-            if run.startswith(name) and sum(ends) < losses:
-                ends.append(bool(sent.get("complete")))
-            else:
-                receive(run, sent)
-
-        server.stream = lose
-        sync.create_missing_runs(three)
-        sync.upload(three, {"entity": "team", "project": "unlocked"})
-        with pytest.raises(DataError, match="the upload lacks 1 run") if waiting else nullcontext():
-            sync.require_arrival(three)
-    assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [rows]
-    assert len(sync.list_pending(three.mirrored.values())) == waiting
-    assert capsys.readouterr().err.count("W&B has not confirmed 1 of") == losses
+        server.stream = lambda run, sent: run.startswith(name) or receive(run, sent)
+        with pytest.raises(DataError, match="lacks 1 run"):
+            sync.upload(three, TO)
+        server.stream = receive
+        assert f"1 run, 2 reports\n  run {name}\n" in reports.listing(three, TO)
+        sync.upload(three, TO)
+        assert not sync.list_pending(three, sync.fetch_runs(three, TO))
+    assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [2]
+    assert "unlocked: 1 run" in capsys.readouterr().out
 
 
-def test_a_second_project_gets_all_runs(three, monkeypatch, tmp_path):
-    monkeypatch.setattr(summary_run, "send", lambda *_: None)
+def test_a_project_gets_what_it_lacks_but_not_what_it_deleted(three, monkeypatch, tmp_path):
+    """One run is there under the id that earlier releases gave it, and one is deleted."""
+    earlier, deleted, lacking = three.mirrored.values()
     with wandb_here(monkeypatch, tmp_path) as server:
-        for folder in sync.create_missing_runs(three).values():
-            next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
-        reports.upload(three)
-    assert [run["exit"] for run in server.runs.values()] == [0] * 3
+        sync.replay(earlier, three, id=sync.name_state(earlier), dir=tmp_path, mode="online", **TO)
+        server.deleted = {sync.choose_id(deleted, ())}
+        sync.upload(three, TO)
+        assert len(sync.list_pending(three, sync.fetch_runs(three, TO | {"project": "second"}))) == 3
+    assert [(run["displayName"], run["exit"]) for run in server.runs.values()] == [
+        (earlier.run_id, 0),
+        (lacking.run_id, 0),
+    ]
 
 
-def test_a_project_gets_what_went_elsewhere_but_not_what_it_deleted(three, monkeypatch, tmp_path):
-    with wandb_here(monkeypatch, tmp_path):
-        online, elsewhere, deleted = sync.create_missing_runs(three).values()
-        for folder, project in ((online, "first"), (elsewhere, "first"), (deleted, "second")):
-            next(folder.glob("*.wandb")).with_suffix(".wandb.synced").touch()
-            logger.note_project(folder, "team", project)
-        wanted = {sync._id_of(online), sync._id_of(elsewhere)}
-        online.rename(online.with_name(online.name.removeprefix("offline-")))
-        monkeypatch.setattr(sync, "list_arrived", lambda *_: {"a-colleagues-run"})
-        sync.forget_other_projects(three, {"entity": "team", "project": "second"})
-    assert {*map(sync._id_of, sync.list_pending(three.mirrored.values()))} == wanted
+@pytest.mark.parametrize("scale", ["quick", "without_a_file"])
+def test_a_run_on_disk_is_uploaded_whatever_the_plan(tiny_run, monkeypatch, tmp_path, scale):
+    run = dataclasses.replace(tiny_run(seed=77), scale=scale)
+    fake_record(run, tmp_path / "results", ["train_loss"])
+    where = ["--results", str(tmp_path / "results"), "--figures", str(tmp_path / "figures")]
+    with wandb_here(monkeypatch, tmp_path) as server:
+        assert cli.main(["report", "--wandb", "--upload", "--scale", scale, *where]) == 0
+    assert [len(own["history"]) for own in server.runs.values() if own["displayName"] == run.id] == [2]
+
+
+def test_a_server_that_takes_nothing(three, monkeypatch, tmp_path):
+    """The upload ends with W&B's own reason."""
+    with wandb_here(monkeypatch, tmp_path) as server:
+        reply = server.reply
+        refusal = 403, {"errors": [{"message": "permission denied"}]}
+        server.reply = lambda path, content: refusal if b"upsertBucket" in content else reply(path, content)
+        with pytest.raises(DataError, match="permission denied"):
+            sync.upload(three, TO)
 
 
 def test_retrained_runs_count_in_no_result(three):
@@ -169,36 +172,37 @@ def test_only_runs_with_curves_are_browsed(three):
     assert len([*sync.browse(three).iterdir()]) == 2
 
 
-def test_a_later_record_gets_its_own_wandb_run(three, made):
-    before = sync.create_missing_runs(three)
+def test_browsing_follows_the_records(three, made):
+    """Only the runs that have changed are written again. Links of earlier releases go."""
+    before = {*sync.browse(three).iterdir()}
+    (min(before).parent / "run-20260101_000000-linked").symlink_to(min(before))
     for one in made.records[1:3]:
         fake_record(one.run, three.results, ["train_loss"])
-    later = dataclasses.replace(three)
-    after = sync.create_missing_runs(later)
-    assert [before[one.run_id] == after[one.run_id] for one in made.records[:3]] == [True, False, False]
-    assert {*sync.list_pending(later.mirrored.values())} == {*after.values()}
+    after = {*sync.browse(dataclasses.replace(three)).iterdir()}
+    assert len(after) == 3
+    assert [three.finished[0].run_id in path.name for path in before & after] == [True]
 
 
-def test_an_incomplete_wandb_run_is_never_found(three, monkeypatch):
-    """Otherwise a killed command would leave a run that is uploaded without its curves."""
-    (one,) = three.finished
+def test_an_incomplete_wandb_run_is_never_browsed(three, monkeypatch):
+    monkeypatch.setattr(sync, "AT_ONCE", 1)
     seen = []
     by_step = logger.by_step
-    monkeypatch.setattr(logger, "by_step", lambda rows: seen.append(sync.list_run_folders(one)) or by_step(rows))
-    folder = sync.replay(one, three)
-    assert (seen, sync.list_run_folders(one)) == ([[]], [folder])
-    assert (folder.parent / "latest-run").resolve() == folder
+    folder = three.results / "quick" / "browse"
+    monkeypatch.setattr(logger, "by_step", lambda rows: seen.append(len([*folder.glob("run-*")])) or by_step(rows))
+    sync.browse(three)
+    assert seen == [0, 1]
 
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("scale", ["reduced", "photographs", "paper"])
 def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
-    """The server gets every run of the shipped table, with all steps of its history and its final accuracy."""
+    """The server gets every planned run of the shipped table, with all steps of its history and its final accuracy."""
+    monkeypatch.setattr(revision, "find_edits", dict)  # also in a checkout with edits
     sources = Sources(read_plan(scale), tmp_path / "results", FIGURES)
     there = uploaded(sources, monkeypatch, tmp_path)
     table = read_runs(sources.table_of_runs)
-    assert {*there} == {*table.index}
+    assert {*there} == {*table.index} & {*sources.plan.runs}
     for name, one in sources.mirrored.items():
         assert [row["_step"] for row in there[name]["history"]] == sorted({*one.history["step"]})
         assert there[name]["exit"] == 0
@@ -206,30 +210,20 @@ def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
             assert there[name]["summary"]["test_accuracy"] == pytest.approx(accuracy)
 
 
-TO = {"entity": "team", "project": "unlocked"}
-
-
 @pytest.mark.parametrize("status", [409, pytest.param(410, marks=pytest.mark.long)])
-def test_deleted_runs_come_back_with_new_ids(three, monkeypatch, tmp_path, capsys, status):
-    """W&B's client takes 410 for an answer, but tries again after 409 for many minutes."""
-    monkeypatch.setattr(sync, "PATIENCE", 1 if status == 409 else 600)
+def test_deleted_runs_come_back_to_an_empty_project_with_new_ids(three, monkeypatch, tmp_path, status):
     with wandb_here(monkeypatch, tmp_path) as server:
         server.conflict = status
-        made = sync.create_missing_runs(three)
-        server.deleted = {next(made[one.run_id].glob("*.wandb")).stem.removeprefix("run-") for one in three.finished}
+        server.deleted = {sync.choose_id(three.finished[0], ())}
         sync.upload(three, TO)
-    assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(made, 0)
-    assert "sending 1 run with new ids" in capsys.readouterr().err
-    assert not sync.list_pending(three.mirrored.values())
-    assert [len(sync.list_run_folders(one)) for one in three.mirrored.values()] == [1] * 3
-    assert sum(folder.exists() for folder in made.values()) == 2
+        assert not sync.list_pending(three, sync.fetch_runs(three, TO))
+    assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(three.mirrored, 0)
 
 
 @pytest.mark.long
 def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
     """The next upload fills it again, and the one after that changes nothing."""
     with wandb_here(monkeypatch, tmp_path) as server:
-        sync.create_missing_runs(three)
         addresses = reports.upload(three)
         server.delete_runs()
         assert reports.upload(three) == addresses
@@ -242,17 +236,6 @@ def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
 
 
 @pytest.mark.long
-def test_waiting_runs_of_earlier_versions_get_ids_that_fit(three, monkeypatch, tmp_path):
-    with monkeypatch.context() as earlier:
-        earlier.setattr(logger, "fit_name", lambda name, *_, **__: name + "0" * 30 * bool(re.search("-s0-", name)))
-        sync.create_missing_runs(three)
-    with wandb_here(monkeypatch, tmp_path) as server:
-        sync.upload(three, TO)
-    assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(three.mirrored, 0)
-    assert [*three.results.rglob("replaced/*/*.wandb")]
-
-
-@pytest.mark.long
 def test_a_scale_with_a_long_name(monkeypatch, tmp_path):
     """It is too long for ids and tags, but views and reports still find its runs."""
     name = "long_" * 12
@@ -262,7 +245,6 @@ def test_a_scale_with_a_long_name(monkeypatch, tmp_path):
     sources = Sources(Plan(name, SMALL, {"wandb": "disabled"}), tmp_path / "results", tmp_path / "figures")
     fake_record(sources.plan.runs[sources.plan.item("acid_figure_1").runs[0]], sources.results, ["train_loss"])
     with wandb_here(monkeypatch, tmp_path) as server:
-        sync.create_missing_runs(sources)
         reports.upload(sources)
     assert [run["exit"] for run in server.runs.values()] == [0, 0]
     assert all(selected(server, runs) for runs, _ in grids(server))

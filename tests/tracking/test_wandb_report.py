@@ -32,7 +32,7 @@ from unlocked.report import _full_size
 from unlocked.report.sources import Sources, show
 from unlocked.store import archive
 from unlocked.store.integrity import folder_of
-from unlocked.tracking import logger, reports, summary_run, sync
+from unlocked.tracking import logger, reports, summary_run
 
 library = pytest.importorskip("wandb_workspaces.reports.v2", reason="wandb-workspaces is not installed")
 Spec = dict[str, Any]
@@ -53,15 +53,7 @@ def no_key(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
-    """Return fake sources with two offline W&B runs, one of which is marked as uploaded."""
-    made = fake_sources(tmp_path_factory.mktemp("wandb_report"))
-    for place, name in enumerate(made.frames.runs.index[:2]):
-        folder = folder_of(made.results, made.plan.runs[name]) / "wandb" / f"offline-run-{place}"
-        folder.mkdir(parents=True)
-        (folder.parent / "latest-run").symlink_to(folder.name)
-        (folder / f"run-{place}.wandb").write_bytes(b"x" * 1500)
-    (folder / f"run-{place}.wandb.synced").touch()
-    return made
+    return fake_sources(tmp_path_factory.mktemp("wandb_report"))
 
 
 @pytest.fixture(scope="module")
@@ -250,12 +242,10 @@ def test_upload(
     """
     monkeypatch.setenv("WANDB_APP_URL", "http://127.0.0.1/wandb")
     with wandb_here(monkeypatch, tmp_path) as server:
-        sync.create_missing_runs(few)
         addresses = reports.upload(few)
         assert all(address.startswith("http://127.0.0.1/wandb/team/unlocked") for address in addresses)
         said = capsys.readouterr()
-        assert "uploading to team/unlocked: 3 offline runs" in said.out
-        assert "is damaged; it is created again from the record" in said.err
+        assert "uploading to team/unlocked: 3 runs" in said.out
         summed = server.runs.pop("summary-quick")
         assert summed["summary"]["verdict/A1"] == "supported"
         names = {few.records[0].run.id, few.records[1].run.id, *(one.run.id for one in few.finished)}
@@ -271,21 +261,11 @@ def test_upload(
         assert sorted(kinds) == sorted([*(("project-view", name) for name in shown), *titles])
         monkeypatch.setattr(summary_run, "send", lambda *_: None)
         assert reports.upload(few) == addresses
-        assert "uploading to team/unlocked: 0 offline runs" in capsys.readouterr().out
+        assert "uploading to team/unlocked: 0 runs" in capsys.readouterr().out
         assert [(own["type"], own["displayName"]) for own in server.saved.values()] == kinds
         server.entity = None
         with pytest.raises(DataError, match="no default entity: name one, --runtime wandb_entity"):
             reports.upload(few)
-
-
-def test_a_server_that_takes_nothing(few: Sources, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If W&B rejects runs that are not damaged, the upload ends with W&B's own reason."""
-    folder = few.results / "offline-run-1"
-    folder.mkdir(parents=True)
-    monkeypatch.setattr(sync, "is_readable", lambda _: True)
-    monkeypatch.setattr(sync, "run_wandb_cli", lambda *_: ["permission denied"])
-    with pytest.raises(DataError, match=r"rejected 1 run \(permission denied\)"):
-        sync.sync([folder], {"entity": "team", "project": "unlocked"})
 
 
 def test_the_first_screen(sources: Sources) -> None:
@@ -358,7 +338,7 @@ def on_a_terminal(folder: Path, home: Path) -> str:
 def test_browse(
     few: Sources, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`unlocked browse` creates a folder with a link to the last W&B run of every run, and replaces it at every call.
+    """`unlocked browse` creates a folder with a W&B run of every run, also if its own is damaged.
 
     W&B's viewer can open the folder and draws curves.
     """
@@ -367,15 +347,15 @@ def test_browse(
     assert "there are no runs" in capsys.readouterr().err
     for _ in range(2):
         assert cli.main(["browse", "--results", str(few.results), "--figures", str(few.figures)]) == 0
-    links = sorted((few.results / "quick" / "browse").iterdir())
-    assert len(links) == 3
-    assert f"wandb leet {links[0].parent}" in capsys.readouterr().out
-    found = [re.fullmatch(r"run-\d{8}_\d{6}-(.+)", link.name) for link in links]
-    files = [link / f"run-{name[1]}.wandb" for link, name in zip(links, found, strict=True) if name]
+    folders = sorted((few.results / "quick" / "browse").iterdir())
+    assert len(folders) == 3
+    assert f"wandb leet {folders[0].parent}" in capsys.readouterr().out
+    found = [re.fullmatch(r"run-\d{8}_\d{6}-(.+)", folder.name) for folder in folders]
+    files = [folder / f"run-{name[1]}.wandb" for folder, name in zip(folders, found, strict=True) if name]
     assert all(file.is_file() for file in files)
     assert len(files) == 3
-    assert not any(link.readlink().is_absolute() for link in links)  # so that the results can be moved
-    assert re.search(CURVE, on_a_terminal(links[0].parent, tmp_path))
+    assert not any(path.is_symlink() for path in folders)  # some drives have none
+    assert re.search(CURVE, on_a_terminal(folders[0].parent, tmp_path))
 
 
 def test_no_history_at_all(sources: Sources, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -397,7 +377,6 @@ def test_destination_from_the_settings(sources: Sources) -> None:
 def command(sources: Sources, monkeypatch: pytest.MonkeyPatch) -> Callable[..., int]:
     """Return a function that calls `unlocked report --wandb` on the fake results, without reading the plan again."""
     monkeypatch.setattr(cli, "read_plan", lambda *_: sources.plan)
-    monkeypatch.setattr(sync, "create_missing_runs", lambda _: {})  # it would make 100 runs
     where = ["--results", str(sources.results), "--figures", str(sources.figures)]
     return lambda *words: cli.main(["report", "--wandb", *where, *words])
 
@@ -413,15 +392,13 @@ def test_without_a_key(sources: Sources, command: Callable[..., int], capsys: py
 
 
 def test_dry_run(sources: Sources, command: Callable[..., int], capsys: pytest.CaptureFixture[str]) -> None:
-    """`--dry-run` prints the destination, the runs with their size, and the reports, and writes nothing."""
+    """`--dry-run` prints the destination, the runs and the reports, and writes nothing."""
     for path in (sources.results / "quick").glob("wandb_report_*"):
         path.unlink()
     assert command("--dry-run") == 0
     lines = capsys.readouterr().out.splitlines()
-    assert lines[0] == "would upload to (the default entity of the key)/unlocked: 1 offline run (1.5 kB), 2 reports"
-    assert lines[1] == f"  run {sources.frames.runs.index[0]}"
-    assert lines[2] == f"  {len(sources.records) - 2} runs more, created from the records"
-    assert len(lines) == 5
+    assert f"/unlocked: {len(sources.records)} runs, 2 reports" in lines[0]
+    assert sorted(lines[1:-2]) == sorted(f"  run {one.run_id}" for one in sources.records)
     assert not list((sources.results / "quick").glob("wandb_report_*"))
 
 

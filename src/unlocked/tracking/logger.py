@@ -1,23 +1,21 @@
 """Copies the history of each run to Weights & Biases (W&B), offline by default.
 
-During training, W&B stores its files next to those of the run, in `<run_id>.wandb/`. They move into the record when
-both are complete. If anything fails in W&B, one line says so and the run continues without it.
+The record is the source, and W&B its mirror. A training has one W&B id wherever it continues, and each part of it
+sends the whole history, of which W&B takes the steps that it lacks. During training, W&B stores its files next to those
+of the run, in `<run_id>.wandb/`. They move into the record when both are complete. If anything fails in W&B, one line
+says so and the run continues without it.
 """
 
 from __future__ import annotations
 
 import functools
 import hashlib
-import json
 import math
 import os
 import re
-import secrets
 import shutil
 import subprocess
 import sys
-import tempfile
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -27,18 +25,16 @@ from pathlib import Path
 from typing import Any
 
 from unlocked._utils.console import say
-from unlocked.errors import choose, one_line
+from unlocked.errors import DataError, choose, one_line
 from unlocked.papers.run import Run, Runtime
-from unlocked.store.integrity import unseal_summary
+from unlocked.planning._shipped import UNFINISHED
 from unlocked.store.provenance import describe_process
-from unlocked.store.record import Record, partial_folder
 
 THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B
-SECONDS_TO_UPLOAD = 120  # time limit at the end of a run; the rest stays on disk and can be uploaded later
+SECONDS_TO_UPLOAD = 120  # time limit at the end of a run
+UPLOAD = "unlocked report --wandb --upload"
 # Settings of W&B. Listing the installed packages would take 0.2 s per run.
 OWN = {"x_save_requirements": False, "console": "off", "silent": True}
-# For finished runs: W&B would record the present machine and checkout, not those of the run, in 0.1 s each.
-OVER = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": True, "x_disable_stats": True}
 TAGGED = ("method", "target", "guess")  # settings that become tags
 MODES = {"": Runtime.wandb, "run": "online", "shared": "online", "dryrun": "offline"}  # for other values of WANDB_MODE
 TRUE = ("true", "1", "yes", "on")
@@ -46,12 +42,7 @@ LONGEST_ID = 64  # characters in W&B's ids and tags
 LONGEST_NAME = 128  # in its names of groups and artifacts
 RESERVED = r"[:;,#?/'\\%]|\s+$"  # not allowed in ids
 DELETED = re.compile("created and deleted|Duplicate entry")  # how new and old servers refuse the id of a deleted run
-RETRAINED = "history:retrained"  # tags of runs that were shipped without their histories
-NO_HISTORY = "history:none"
-NOTES = {
-    RETRAINED: "Trained again for its curves, on another processor. Tables and verdicts use the first training.",
-    NO_HISTORY: "Only settings and final values are known, from runs.csv.",
-}
+MOST_IDS = 100  # that are tried for a run whose predecessors were deleted
 
 
 class Mirror:
@@ -76,7 +67,7 @@ class Mirror:
         because W&B may have lost some.
         """
         if not self.begun:
-            self._later(self._start, continued)
+            self._later(self._start, rows[0]["wall_time"], continued)
         self._later(self._log, rows[self.sent :])
         self.begun = True
         self.sent = len(rows)
@@ -98,37 +89,27 @@ class Mirror:
             say(f"{self.folder.name} is not mirrored to W&B ({one_line(error)}); its record is complete")
             self._wanted = False
 
-    def _start(self, continued: bool) -> None:
+    def _start(self, first_seconds: float, continued: bool) -> None:
         self._wanted = (mode := mode_of(self.run.runtime)) != "disabled"
         if self._wanted:
-            self._wandb = start_wandb(self.run, self.folder, self.items, mode, continued)
+            self._wandb = start_wandb(self.run, self.folder, self.items, mode, first_seconds, continued)
 
     def _log(self, rows: Sequence[Mapping[str, Any]]) -> None:
-        for step, values in by_step(rows).items():
-            self._wandb.log(values, step=step)
+        log_rows(self._wandb, rows)
 
     def _finish(self, exit_code: int, final: Mapping[str, Any]) -> None:
-        self._wandb.summary.update(dict(final))
-        settings = self._wandb.settings
-        complete = finish_run(self._wandb, exit_code)
-        if complete and settings.mode == "online":
-            note_project(Path(settings.sync_dir), settings.entity, settings.project)
-        kept = move_into_record(self.folder)
-        if not complete:
-            place = kept / Path(self._wandb.settings.sync_dir).name
-            say(
-                f"{self.folder.name}: the upload to W&B is incomplete; continue it: wandb sync --include-online {place}"
-            )
+        try:
+            finish_run(self._wandb, exit_code, final)
+        except TimeoutError:
+            say(f"{self.folder.name}: the upload to W&B is incomplete; continue it: {UPLOAD} --scale {self.run.scale}")
+        if final["status"] != UNFINISHED:
+            shutil.move(working_folder(self.folder) / "wandb", self.folder / "wandb")
+            working_folder(self.folder).rmdir()
 
 
-def note_project(folder: Path, entity: str, project: str) -> None:
-    """Note in the folder of a W&B run that a project has received it. W&B marks that it was sent, but not where to."""
-    with (folder / "projects.txt").open("a", encoding="utf-8") as file:
-        print(f"{entity}/{project}", file=file)
-
-
-def list_projects(folder: Path) -> list[str]:
-    return path.read_text(encoding="utf-8").splitlines() if (path := folder / "projects.txt").is_file() else []
+def log_rows(opened: Any, rows: Iterable[Mapping[str, Any]]) -> None:
+    for step, values in by_step(rows).items():
+        opened.log(values, step=step)
 
 
 def has_key() -> bool:
@@ -139,32 +120,19 @@ def has_key() -> bool:
     return bool(os.environ.get("WANDB_API_KEY") or read_netrc_auth(host=wandb.setup().settings.base_url))
 
 
-def finish_run(opened: Any, exit_code: int) -> bool:
-    """End a W&B run and return whether it finished within the time limit for uploads."""
-    try:
-        opened.finish(exit_code=exit_code)
-    except TimeoutError:
-        return False
-    return True
+def finish_run(opened: Any, exit_code: int, final: Mapping[str, Any]) -> None:
+    """End a W&B run. Raise `TimeoutError` if its upload takes too long.
+
+    A run is unfinished from its start, so that an older copy which pauses cannot take the end from a finished one.
+    """
+    if final["status"] != UNFINISHED:
+        opened.summary.update(dict(final))
+    opened.finish(exit_code=exit_code)
 
 
 def working_folder(folder: Path) -> Path:
     """Return the folder where W&B stores the files of a run during training."""
     return folder.with_name(f"{folder.name}.wandb")
-
-
-def move_into_record(folder: Path) -> Path:
-    """Move W&B's files into the run's record and return the folder that contains them.
-
-    They stay where they are if the run has no record yet, or if the record already contains W&B files.
-    """
-    own = working_folder(folder)
-    place = folder / "wandb"
-    if not (folder / "summary.json").is_file() or place.exists():
-        return own / "wandb"
-    (own / "wandb").rename(place)
-    own.rmdir()
-    return place
 
 
 def mode_of(runtime: Runtime) -> str:
@@ -203,67 +171,48 @@ def fit_tag(tag: str) -> str:
     return fit_name(tag, forbidden="")
 
 
-def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, continued: bool) -> Any:
-    """Open the W&B run of a training. A resumed training keeps its earlier id, unless that run was deleted."""
-    online = mode == "online" and is_reachable()
-    name = id_of(run, folder, continued)
-    if not online:
-        for older in (
-            working_folder(folder),
-            partial_folder(folder) / "wandb",
-        ):  # the second is that of 0.1.0; all is sent again
-            shutil.rmtree(older, ignore_errors=True)
-    working_folder(folder).mkdir(parents=True, exist_ok=True)
-    tags = tags_of(run, items, describe_process()["commit"])
-    own = {"x_disable_stats": not run.runtime.wandb_system}
-    begin = functools.partial(
-        open_run, run, tags, own, dir=working_folder(folder), mode="online" if online else "offline"
-    )
-    try:
-        return begin(id=name, resume="allow" if online and continued else None)
-    except Exception as error:
-        if not (continued and DELETED.search(str(error))):
-            raise
-    return begin(id=id_of(run, folder, continued=False))
-
-
-def replay(one: Record, items: Iterable[str], mark: str = "", *, new_id: bool = False) -> Path:
-    """Create the offline W&B run of a finished run from its record, and return its folder.
-
-    The W&B id is derived from the recorded results, so repeated calls create the same W&B run; with `new_id` it is
-    random. The run is written in a temporary folder, so that a killed process leaves no incomplete one. `mark` is an
-    additional tag, a key of `NOTES`.
-    """
-    run = one.run
-    summary = unseal_summary(one.summary)
-    known = hashlib.sha256(json.dumps(summary, sort_keys=True).encode()).hexdigest()
-    name = fit_name(f"{run.id}-{secrets.token_hex(4) if new_id else known[:8]}")
-    tags = tags_of(run, items, summary["provenance"]["commit"]) + [mark] * bool(mark)
-    notes = NOTES.get(mark) or (f"This run {one.describe_restarts()}." if one.restarts else None)
-    (place := working_folder(one.folder) / "wandb").mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".", dir=one.folder.parent) as draft:
-        opened = open_run(run, tags, OVER, id=name, notes=notes, dir=draft, mode="offline")
-        for step, values in by_step(one.history.to_dict("records")).items():
-            opened.log(values, step=step)
-        opened.summary.update({"status": summary["status"], **summary["metrics"]})
-        opened.finish()
-        made = Path(opened.settings.sync_dir)
-        shutil.rmtree(place / made.name, ignore_errors=True)  # the same run, made in the same second
-        for path in made.parent.iterdir():
-            path.replace(place / path.name)
-    return move_into_record(one.folder) / made.name
-
-
-def id_of(run: Run, folder: Path, continued: bool) -> str:
-    """Return the W&B id of a run, made of the run's id and the time at which its training began.
-
-    The time makes the id new for every training: for an id that W&B's server knows already, it accepts only later steps
-    and drops the others. A resumed training keeps its id.
-    """
+def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, first_seconds: float, continued: bool) -> Any:
+    """Open the W&B run of a training, in place of the files of its earlier parts."""
+    place = working_folder(folder)
+    name = name_training(run, first_seconds)
     if "WANDB_SWEEP_ID" in os.environ:
-        return os.environ["WANDB_RUN_ID"]  # set by the agent of a W&B sweep
-    earlier = sorted(working_folder(folder).glob("wandb/*run-*/run-*.wandb")) if continued else []
-    return fit_name(earlier[-1].stem.removeprefix("run-") if earlier else f"{run.id}-{int(time.time()):x}")
+        name = os.environ["WANDB_RUN_ID"]  # set by the agent of a W&B sweep
+    elif continued:
+        name = read_id(place) or name
+    is_online = mode == "online" and is_reachable()
+    more = {"mode": "online" if is_online else "offline", "resume": "allow" if is_online and continued else None}
+    shutil.rmtree(place, ignore_errors=True)
+    place.mkdir(parents=True, exist_ok=True)
+    tags = tags_of(run, items, describe_process()["commit"])
+    for candidate in list_ids(name):
+        try:
+            return open_run(
+                run, tags, {"x_disable_stats": not run.runtime.wandb_system}, id=candidate, dir=place, **more
+            )
+        except Exception as error:
+            if not DELETED.search(str(error)):
+                raise
+    raise DataError(f"W&B refuses {MOST_IDS} ids as deleted")
+
+
+def name_training(run: Run, first_seconds: float) -> str:
+    """Return the W&B id of a training, given the `wall_time` of the first row of its history.
+
+    That row is in every checkpoint, pack and record of the training. A run that is trained again has another one, and
+    needs another id, because W&B accepts only later steps for an id that it knows.
+    """
+    return fit_name(f"{run.id}-{hashlib.sha256(float(first_seconds).hex().encode()).hexdigest()[:8]}")
+
+
+def read_id(folder: Path) -> str | None:
+    """Return the id of the latest W&B run in a folder. A sweep or an earlier release may have chosen it."""
+    files = sorted(folder.glob("wandb/*run-*/run-*.wandb"), key=lambda path: path.parent.name.removeprefix("offline-"))
+    return fit_name(files[-1].stem.removeprefix("run-")) if files else None
+
+
+def list_ids(name: str) -> list[str]:
+    """Return an id, followed by those that replace it in turn when runs are deleted: `a-b`, `a2-b`, `a3-b`."""
+    return [fit_name(name), *(fit_name(name.replace("-", f"{number}-", 1)) for number in range(2, MOST_IDS + 1))]
 
 
 def open_run(run: Run, tags: list[str], own: Mapping[str, Any], **more: Any) -> Any:
@@ -282,12 +231,14 @@ def open_run(run: Run, tags: list[str], own: Mapping[str, Any], **more: Any) -> 
         config=settings,
         reinit="create_new",  # allows several W&B runs at once
         settings=wandb.Settings(finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN, **own),
-        **more | destination(run.runtime.wandb_project, run.runtime.wandb_entity),
+        **destination(run.runtime.wandb_project, run.runtime.wandb_entity) | more,
     )
     axis = "epoch" if "epochs" in settings.get("optim", {}) else "virtual_time"
     for name in ("epoch", "virtual_time"):
         opened.define_metric(name)
     opened.define_metric("*", step_metric=axis)
+    if not opened.resumed:
+        opened.summary.update({"status": UNFINISHED})
     return opened
 
 
@@ -366,5 +317,5 @@ def is_reachable() -> bool:
 
 
 def offline(reason: str) -> bool:
-    say(f"{reason}; runs are kept offline, upload them later with `wandb sync`")
+    say(f"{reason}; runs are kept offline, upload them later with `{UPLOAD}`")
     return False

@@ -18,7 +18,7 @@ from urllib.parse import quote, urlsplit
 import pandas as pd
 
 from unlocked._utils.console import say
-from unlocked._utils.units import human_bytes, plural
+from unlocked._utils.units import plural
 from unlocked.analysis import claims
 from unlocked.analysis.printed import SUPPORTED
 from unlocked.errors import DataError, SettingError
@@ -166,7 +166,7 @@ def caveats(item: Item, sources: Sources) -> list[str]:
     marks = Counter(sync.mark(one, sources) for one in runs_of(item, sources))
     said = [
         f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
-        for mark, note in logger.NOTES.items()
+        for mark, note in sync.NOTES.items()
         if marks[mark]
     ]
     if lost := len(runs_of(item, sources, diverged=True)):
@@ -247,7 +247,7 @@ def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[st
     import wandb_workspaces.workspaces as workspaces
 
     runs = workspaces.RunsetSettings(
-        filters=f"{filters} and Tags() not in ['{logger.NO_HISTORY}'] and {_FINISHED} and {NOT_DIVERGED}",
+        filters=f"{filters} and Tags() not in ['{sync.NO_HISTORY}'] and {_FINISHED} and {NOT_DIVERGED}",
         groupby=[*map(workspaces.Metric, by)],
     )
     section = workspaces.Section(name="Mean and range over seeds", panels=drawn, is_open=True, pinned=True)
@@ -298,38 +298,44 @@ def write(sources: Sources) -> list[Path]:
 
 
 def listing(sources: Sources, to: dict[str, str]) -> str:
-    """Return a text that lists what an upload would send, and where to."""
-    known = sources.mirrored.values()
+    """Return a text that lists what an upload would send, and where to. Without a key, that is all runs."""
+    there = {}
+    if logger.has_key() and logger.is_reachable():
+        to = _name_entity(to)
+        there = sync.fetch_runs(sources, to)
+    runs = sync.list_pending(sources, there).values()
     made = definitions(sources)
-    folders = sync.list_pending(known)
-    size = sum(path.stat().st_size for folder in folders for path in folder.glob("*.wandb"))
     where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
-    lines = [f"to {where}: {plural(len(folders), 'offline run')} ({human_bytes(size)}), {plural(len(made), 'report')}"]
-    lines += [f"  run {one.folder.name}" for one in folders.values()]
-    if missing := sum(not sync.list_run_folders(one) for one in known):
-        lines.append(f"  {plural(missing, 'run')} more, created from the records")
+    lines = [f"to {where}: {plural(len(runs), 'run')}, {plural(len(made), 'report')}"]
+    lines += [f"  run {one.run_id}" for one in runs]
     return "\n".join([*lines, *(f"  report {definition.title!r}" for definition in made.values())])
 
 
-def upload(sources: Sources) -> list[str]:
-    """Upload runs, summary, views and reports; returns the addresses of the last two, none without server or key."""
-    if not logger.is_reachable():
-        sync.require_arrival(sources)
-        return []
-    sync.create_missing_runs(sources)
+def _name_entity(to: dict[str, str]) -> dict[str, str]:
+    """Return the destination with the key's default entity, if it names none."""
     import wandb
 
-    to = destination(sources)
     if not (entity := to["entity"] or wandb.Api().default_entity):
         raise DataError("the key has no default entity: name one, --runtime wandb_entity=TEAM")
-    to["entity"] = str(entity)
-    sync.forget_other_projects(sources, to)
-    print(f"uploading {listing(sources, to).splitlines()[0]}", flush=True)
+    return to | {"entity": str(entity)}
+
+
+def upload(sources: Sources) -> list[str]:
+    """Upload runs, summary, views and reports, and return the addresses of the last two.
+
+    Without a key, no upload was meant, and there are none. Raises `DataError` if the upload fails.
+    """
+    import wandb
+
+    if not logger.is_reachable():
+        if logger.has_key():
+            raise DataError("nothing was uploaded: run the command again when W&B can be reached and accepts the key")
+        return []
+    to = _name_entity(destination(sources))
     sync.upload(sources, to)
     summary_run.send(sources, to)
     reports = [in_place(definition, to).save() for definition in definitions(sources, to).values()]
     saved = [*(renewed(view).save() for view in views(sources, to)), *reports]
-    sync.require_arrival(sources)
     return [_address(one.url, to, wandb.setup().settings.app_url) for one in saved]
 
 

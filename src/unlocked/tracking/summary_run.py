@@ -8,16 +8,14 @@ from __future__ import annotations
 from typing import Any, Literal
 
 from unlocked.analysis import claims
-from unlocked.errors import DataError
 from unlocked.planning import _shipped
 from unlocked.report import _full_size
 from unlocked.report.sources import METRICS, Sources, show
 from unlocked.tracking import sync
-from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag
+from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag, list_ids
 
 VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
-MOST_IDS = 100  # that are tried for the summary run of a scale
 
 
 def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"] = "online") -> None:
@@ -30,17 +28,20 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     scale = sources.plan.scale.name
     folder = sources.results / sources.plan.scale.name
     folder.mkdir(parents=True, exist_ok=True)
-    name, exists = _id_in_project(sources, to) if mode == "online" else (_id(scale), False)
+    name = f"{sync.SUMMARY}-{scale}"
+    there = sync.fetch_runs(sources, to) if mode == "online" else {}
+    if mode == "online":
+        name = next(filter(there.__contains__, list_ids(name)), None) or sync.find_free_id(name, to)
     run = wandb.init(
         entity=to["entity"] or None,
         project=to["project"],
         mode=mode,
         dir=folder,
-        id=name,
+        id=fit_name(name),
         name=f"summary, {scale}",
         job_type="summary",
         tags=["summary", fit_tag(f"scale:{scale}")],
-        resume="allow" if exists else None,
+        resume="allow" if name in there else None,
         settings=wandb.Settings(
             x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN
         ),
@@ -65,24 +66,6 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     judged = claims.read(sources.verdicts).itertuples()
     run.summary.update({f"verdict/{row.id}": row.claim_verdict for row in judged})
     run.finish()
-
-
-def _id(scale: str, number: int = 1) -> str:
-    """Return the id of a scale's first summary run, or of one that follows deleted ones."""
-    return fit_name(f"{sync.SUMMARY}{number if number > 1 else ''}-{scale}")
-
-
-def _id_in_project(sources: Sources, to: dict[str, str]) -> tuple[str, bool]:
-    """Return the id for the scale's summary run, and whether the project has it. Ids of deleted runs are skipped."""
-    import wandb
-
-    to = to | {"entity": to["entity"] or wandb.Api().default_entity}
-    names = [_id(sources.plan.scale.name, number) for number in range(1, MOST_IDS + 1)]
-    there = sync.fetch_states(sources, to)
-    free = (name for name in names if not sync.is_deleted(name, to))
-    if name := next(filter(there.__contains__, names), None) or next(free, None):
-        return name, name in there
-    raise DataError(f"W&B refuses {MOST_IDS} ids for the summary run as deleted: use a new project")
 
 
 def _artifact_name(name: str) -> str:

@@ -1,141 +1,145 @@
-"""Manages the W&B runs of a scale on this disk: creates missing ones, links them for browsing, and uploads them.
+"""Writes W&B runs from the records on this disk and the shipped ones: into a project, or into a folder for browsing.
 
-Some were written during training. The others are created from run records, or from runs that were shipped.
+Nothing here notes what was uploaded. The project is asked what it has, and gets the rest.
 """
 
 from __future__ import annotations
 
-import json
-import os
 import shutil
-import subprocess
-import sys
-from collections.abc import Callable, Iterable, Sequence
+import tempfile
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-
-import psutil
+from typing import Any
 
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
-from unlocked.errors import DataError
+from unlocked.errors import DataError, one_line
 from unlocked.report.sources import Sources
+from unlocked.store.integrity import hash_summary, unseal_summary
 from unlocked.store.record import Record
 from unlocked.tracking import logger
 
-WANDB = [sys.executable, "-m", "wandb"]
-PART = 200  # number of runs in one call of `wandb sync`, and between two lines of progress
-AT_ONCE = 8  # runs created in parallel, since most of the time is spent waiting for W&B's own process
-PATIENCE = 10  # seconds without an uploaded run after which the reason is looked for
+PART = 200  # runs in a page of W&B's list, and between two lines of progress
+AT_ONCE = 8  # runs written in parallel, since most of the time is spent waiting for W&B
 SUMMARY = "summary"  # how the ids of summary runs begin
+# W&B would record the present machine and checkout, not those of the run, in 0.1 s each.
+OVER = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": True, "x_disable_stats": True}
+RETRAINED = "history:retrained"  # tags of runs that were shipped without their histories
+NO_HISTORY = "history:none"
+NOTES = {
+    RETRAINED: "Trained again for its curves, on another processor. Tables and verdicts use the first training.",
+    NO_HISTORY: "Only settings and final values are known, from runs.csv.",
+}
 
 
-class Deleted(DataError):
-    """W&B refuses the offline runs in `folders`, because runs with their ids were deleted."""
+@dataclass(frozen=True)
+class Remote:
+    """What a project has of a run."""
 
-    def __init__(self, folders: list[Path]) -> None:
-        super().__init__(
-            f"W&B refuses {plural(len(folders), 'run')} as deleted: restore them there, or use a new project"
-        )
-        self.folders = folders
+    has_ended: bool  # whether its last upload was received to the end
+    status: str | None
+    step: int
 
-
-def list_run_folders(one: Record) -> list[Path]:
-    """Return the folders of all W&B runs that belong to a run, the latest one last."""
-    places = (one.folder, logger.working_folder(one.folder))
-    found = [path.parent for place in places for path in place.glob("wandb/*run-*/*.wandb")]
-    return sorted(found, key=lambda folder: folder.name.removeprefix("offline-"))
-
-
-def _id_of(folder: Path) -> str:
-    """Return the id of the W&B run in a folder."""
-    return next(folder.glob("*.wandb")).stem.removeprefix("run-")
-
-
-def create_missing_runs(sources: Sources, only_curves: bool = False) -> dict[str, Path]:
-    """Return the latest W&B run of every run with results, and create an offline one where there is none.
-
-    `only_curves` leaves out runs of which only the final values are known.
-    """
-    # Viewers open the newest run, so those of the first figure are created last.
-    ordered = [sources.mirrored[name] for name in reversed(sources.plan.runs) if name in sources.mirrored]
-    known = [one for one in ordered if not (only_curves and one.history.empty)]
-    if missing := [one for one in known if not list_run_folders(one)]:
-        say(f"creating {plural(len(missing), 'offline W&B run')} from the records")
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        for done, _ in enumerate(pool.map(lambda one: replay(one, sources), missing), start=1):
-            if done % PART == 0:
-                say(f"{done} of {len(missing)} created")
-    return {one.folder.name: list_run_folders(one)[-1] for one in known}
+    def covers(self, one: Record) -> bool:
+        """Return whether it is this state of the run, or a later one."""
+        if one.unfinished:
+            return bool(self.step >= one.history["step"].max())
+        return self.has_ended and self.status == one.summary["status"]
 
 
 def mark(one: Record, sources: Sources) -> str:
     """Return the tag of a run that was shipped without its history, and an empty string for other runs."""
-    return logger.RETRAINED if one.run_id in sources.retrained else logger.NO_HISTORY if one.history.empty else ""
+    if one.run_id in sources.retrained:
+        return RETRAINED
+    return NO_HISTORY if one.history.empty else ""
 
 
-def replay(one: Record, sources: Sources) -> Path:
-    """Create the offline W&B run of one of the scale's runs, and return its folder."""
-    return logger.replay(one, sources.plan.items_of(one.run_id), mark(one, sources))
+def replay(one: Record, sources: Sources, **more: Any) -> Path:
+    """Write a record as a W&B run, and return the folder of W&B's files. `more` are arguments of `wandb.init`."""
+    tags = logger.tags_of(one.run, sources.plan.items_of(one.run_id), one.summary["provenance"]["commit"])
+    notes = f"This run {one.describe_restarts()}." if one.restarts else None
+    if tag := mark(one, sources):
+        tags.append(tag)
+        notes = NOTES[tag]
+    opened = logger.open_run(one.run, tags, OVER, notes=notes, **more)
+    logger.log_rows(opened, one.history.to_dict("records"))
+    logger.finish_run(opened, 0, {"status": one.summary["status"], **one.summary["metrics"]})
+    return Path(opened.settings.sync_dir)
 
 
-def _renew(folder: Path, one: Record, sources: Sources, *, new_id: bool) -> Path:
-    """Replace an offline run whose id W&B refuses by one from the record. The old one is kept in `replaced/`."""
-    (folder.parent / "replaced").mkdir(exist_ok=True)
-    folder.rename(folder.parent / "replaced" / folder.name)
-    return logger.replay(one, sources.plan.items_of(one.run_id), mark(one, sources), new_id=new_id)
+def name_state(one: Record) -> str:
+    """Return a W&B id that changes with every state of a run."""
+    return logger.fit_name(f"{one.run_id}-{hash_summary(unseal_summary(one.summary))[:8]}")
+
+
+def write_all(write: Callable[[str], str | None], names: Collection[str]) -> list[str]:
+    """Call `write` with each id, in parallel, and return its results other than None. The first error ends it."""
+    results = []
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        for result in pool.map(write, names):
+            results.append(result)
+            if len(results) % PART == 0:
+                say(f"{len(results)} of {len(names)} W&B runs are written")
+    return [result for result in results if result is not None]
 
 
 def browse(sources: Sources) -> Path:
-    """Create a folder with links to the latest W&B run of every run, as `wandb leet` needs it; returns its path.
+    """Bring `<results>/<scale>/browse` up to date and return it. It has a W&B run of every run, for `wandb leet`.
 
-    The links are `<results>/<scale>/browse/run-<time>-<name>`. Raises `DataError` if there are no runs with histories.
+    Raises `DataError` if there are no runs with histories.
     """
     folder = sources.results / sources.plan.scale.name / "browse"
-    if not (last := create_missing_runs(sources, only_curves=True)):
+    # Viewers open the newest run, so those of the first figure are written last.
+    wanted = {name_state(one): one for one in reversed(sources.mirrored.values()) if not one.history.empty}
+    if not wanted:
         raise DataError(f"{folder.parent}: there are no runs with their histories; train some, or build an item")
-    folder.mkdir(exist_ok=True)
-    for link in folder.glob("run-*"):
-        link.unlink()
-    for target in last.values():
-        relative = os.path.relpath(target.resolve(), folder.resolve())  # so that the results can be moved
-        (folder / target.name.removeprefix("offline-")).symlink_to(relative, target_is_directory=True)
+    folder.mkdir(parents=True, exist_ok=True)
+    for path in [*folder.glob("run-*")]:
+        if path.is_symlink():
+            path.unlink()
+        elif wanted.pop(path.name.split("-", 2)[-1], None) is None:
+            shutil.rmtree(path)
+
+    def write(name: str) -> None:
+        with tempfile.TemporaryDirectory(prefix=".", dir=folder) as draft:  # a kill must leave no incomplete run
+            made = replay(wanted[name], sources, id=name, dir=draft, mode="offline")
+            made.rename(folder / made.name.removeprefix("offline-"))
+
+    write_all(write, wanted)
     return folder
 
 
-def is_pending(folder: Path) -> bool:
-    """Check whether a W&B run is offline and has not been uploaded yet."""
-    return folder.name.startswith("offline-") and not any(folder.glob("*.wandb.synced"))
-
-
-def list_pending(known: Iterable[Record]) -> dict[Path, Record]:
-    """Return the folders of all offline W&B runs that have not been uploaded yet, with the runs' records."""
-    return {folder: one for one in known for folder in list_run_folders(one) if is_pending(folder)}
-
-
-def fetch_states(sources: Sources, to: dict[str, str]) -> dict[str, str]:
-    """Ask W&B's server for the ids of the scale's runs, each with its state, e.g. `finished`."""
+def fetch_runs(sources: Sources, to: dict[str, str]) -> dict[str, Remote]:
+    """Ask a project for the scale's runs, and return them by W&B's id."""
     import wandb
 
     tags = {"tags": {"$in": [logger.fit_tag(f"scale:{sources.plan.scale.name}")]}}
     try:
-        runs = wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PART)
-        return {run.id: run.state for run in runs}
+        runs = [*wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PART, lazy=False)]
     except ValueError:  # the project does not exist yet
         return {}
+    found = {}
+    for run in runs:
+        summary = run.summary_metrics
+        found[run.id] = Remote(run.state in ("finished", "failed"), summary.get("status"), summary.get("_step", -1))
+    return found
 
 
-def list_arrived(sources: Sources, to: dict[str, str]) -> set[str]:
-    """Return the ids of the scale's runs that W&B's server has received to their end."""
-    return {name for name, state in fetch_states(sources, to).items() if state in ("finished", "failed")}
+def find_free_id(name: str, to: dict[str, str]) -> str:
+    """Return the first of `logger.list_ids` that a project accepts."""
+    for candidate in logger.list_ids(name):
+        if not is_deleted(candidate, to):
+            return candidate
+    raise DataError(f"W&B refuses {logger.MOST_IDS} ids for {name} as deleted: use a new project")
 
 
 def is_deleted(name: str, to: dict[str, str]) -> bool:
     """Return whether a project refuses an id because its run was deleted.
 
-    W&B's other calls try again for many minutes in this case, without a message. The only way to ask is to open the run
-    on the server, so call this only for a run that is about to be sent.
+    W&B's other calls try again for minutes in this case, without a message. The only way to ask is to open the run on
+    the server, so call this only for a run that is about to be sent.
     """
     import wandb
 
@@ -146,171 +150,51 @@ def is_deleted(name: str, to: dict[str, str]) -> bool:
     return False
 
 
-def unmark(sent: Iterable[Path]) -> None:
-    """Make offline runs wait for an upload again."""
-    for marker in [path for folder in sent for path in folder.glob("*.wandb.synced")]:
-        marker.unlink()
+def choose_id(one: Record, there: Collection[str]) -> str:
+    """Return the id under which a project has a training, or else its usual one."""
+    if one.history.empty:
+        usual = name_state(one)
+    else:
+        written = logger.read_id(logger.working_folder(one.folder) if one.unfinished else one.folder)
+        usual = written or logger.name_training(one.run, one.history["wall_time"].iloc[0])
+    known = [*logger.list_ids(usual), name_state(one)]  # earlier releases sent shipped runs under the last
+    return next((name for name in known if name in there), usual)
 
 
-def forget_other_projects(sources: Sources, to: dict[str, str]) -> None:
-    """Make the runs wait again that went to other projects, also during their training.
-
-    One that this project has received and no longer has was deleted there, and stays so unless all were.
-    """
-    there = list_arrived(sources, to)
-    is_empty = all(name.startswith(SUMMARY) for name in there)
-    for one in sources.mirrored.values():
-        folders = list_run_folders(one)
-        if not folders or any(_id_of(folder) in there for folder in folders):
-            continue
-        offline = [folder for folder in folders if folder.name.startswith("offline-")]
-        projects = [name for folder in folders for name in logger.list_projects(folder)]
-        was_here = f"{to['entity']}/{to['project']}" in projects if projects else bool(offline)  # earlier versions
-        if is_empty or not was_here:
-            unmark(offline or [replay(one, sources)])
-
-
-def require_arrival(sources: Sources) -> None:
-    """Raise `DataError` if an upload has left runs behind. Without a key, no upload was meant."""
-    if logger.is_reachable():
-        if left := list_pending(sources.mirrored.values()):
-            raise DataError(f"the upload lacks {plural(len(left), 'run')}: run the command again, which sends the rest")
-    elif logger.has_key():
-        raise DataError("nothing was uploaded: run the command again when W&B can be reached and accepts the key")
+def list_pending(sources: Sources, there: dict[str, Remote]) -> dict[str, Record]:
+    """Return the runs that a project lacks, or of which it has an earlier state, by W&B's id."""
+    begun = [one for one in sources.mirrored.values() if not one.unfinished or one.history["step"].any()]
+    named = {choose_id(one, there): one for one in begun}
+    return {name: one for name, one in named.items() if name not in there or not there[name].covers(one)}
 
 
 def upload(sources: Sources, to: dict[str, str]) -> None:
-    """Upload all offline runs, and once more those that did not arrive.
+    """Bring a project's runs up to date. Raise `DataError` if some do not arrive.
 
-    The server is asked because `wandb sync` can mark a run as sent without having sent its values. Runs that are
-    still missing wait for the next upload.
+    Runs that were deleted there stay so, unless it has no other trainings of the scale.
     """
-    for next_step in ("they are sent again", "if they stay empty there, run the command again"):
-        sent = send(sources, to)
-        there = list_arrived(sources, to) if sent else set()
-        lost = [folder for folder in sent if _id_of(folder) not in there]
-        for folder in {*sent} - {*lost}:
-            logger.note_project(folder, to["entity"], to["project"])
-        if not lost:
-            return
-        unmark(lost)
-        say(f"W&B has not confirmed {len(lost)} of {plural(len(sent), 'run')}; {next_step}")
+    there = fetch_runs(sources, to)
+    pending = list_pending(sources, there)
+    is_empty = all(name.startswith(SUMMARY) for name in there)
+    again = "run the command again, which sends the rest"
+    print(f"uploading to {to['entity']}/{to['project']}: {plural(len(pending), 'run')}", flush=True)
 
+    def send(name: str) -> str | None:
+        one = pending[name]
+        if is_empty:
+            name = find_free_id(name, to)
+        elif name not in there and is_deleted(name, to):
+            return None
+        with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as draft:
+            try:
+                replay(one, sources, id=name, dir=draft, mode="online", resume="allow" if name in there else None, **to)
+            except Exception as error:
+                raise DataError(f"W&B has not taken {one.run_id} ({one_line(error)}): {again}") from None
+        return name
 
-def send(sources: Sources, to: dict[str, str]) -> list[Path]:
-    """Send all offline runs that wait, and return their folders.
-
-    If W&B cannot read a run to its end, or refuses its id, the run is created again from its record, and then uploaded.
-    """
-    for folder, one in list_pending(sources.mirrored.values()).items():
-        if logger.fit_name(_id_of(folder)) != _id_of(folder):  # earlier versions wrote ids that are too long
-            _renew(folder, one, sources, new_id=False)
-    own = [*list_pending(sources.mirrored.values()).items()]
-    sent: list[Path] = []
-    damaged: dict[Path, Record] = {}
-    for first in range(0, len(own), PART):
-        good, bad = _send_part(dict(own[first : first + PART]), sources, to)
-        sent += good
-        damaged |= bad
-        print(f"{min(first + PART, len(own))} of {plural(len(own), 'run')} uploaded", flush=True)
-    for folder in damaged:
-        say(f"{folder} is damaged; it is created again from the record")
-    anew, left = _send_part({replay(one, sources): one for one in damaged.values()}, sources, to)
-    if left:
-        raise DataError(f"{next(iter(left))}: W&B rejected it; run the command again, finished uploads are kept")
-    for folder in damaged:
-        shutil.rmtree(folder)
-    return sent + anew
-
-
-def _send_part(own: dict[Path, Record], sources: Sources, to: dict[str, str]) -> tuple[list[Path], dict[Path, Record]]:
-    """Send some offline runs, with new ids where theirs were deleted. Returns the sent ones and the damaged ones."""
-    try:
-        damaged = sync([*own], to)
-    except Deleted as error:
-        say(f"sending {plural(len(error.folders), 'run')} with new ids, because W&B refuses those of deleted runs")
-        kept = {folder: one for folder, one in own.items() if folder not in error.folders}
-        with ThreadPoolExecutor(AT_ONCE) as pool:
-            new = [*pool.map(lambda folder: _renew(folder, own[folder], sources, new_id=True), error.folders)]
-        own = kept | {renewed: own[folder] for renewed, folder in zip(new, error.folders, strict=True)}
-        damaged = sync([*own], to)
-    return [folder for folder in own if folder not in damaged], {folder: own[folder] for folder in damaged}
-
-
-def sync(wanted: list[Path], to: dict[str, str]) -> list[Path]:
-    """Upload offline runs with `wandb sync`; returns those that W&B cannot read.
-
-    `wandb sync` exits with 0 even if it fails, and one damaged run can keep it from sending any. So it is called again
-    until all other runs are marked as uploaded. Raises `Deleted` if runs with these ids were deleted, and `DataError`
-    if it rejects other runs that are not damaged.
-    """
-    damaged: list[Path] = []
-    while left := [folder for folder in wanted if is_pending(folder) and folder not in damaged]:
-        words = ["sync", "--yes", "--project", to["project"], "--entity", to["entity"], *map(str, left)]
-        errors = run_wandb_cli(words, _watch(left, to))
-        if any(map(logger.DELETED.search, errors)):
-            _refuse_deleted(left, to)
-        if left := list(filter(is_pending, left)):
-            named = [folder for folder in left if any(folder.name in line for line in errors)]
-            if not (bad := named or [folder for folder in left[:1] if not is_readable(folder)]):
-                why = errors[-1] if errors else "without a reason"
-                raise DataError(f"W&B rejected {plural(len(left), 'run')} ({why}); the others are uploaded")
-            damaged += bad
-    return damaged
-
-
-def _refuse_deleted(wanted: list[Path], to: dict[str, str]) -> None:
-    """Raise `Deleted` if some of the runs that still wait were deleted in W&B."""
-    if deleted := [folder for folder in filter(is_pending, wanted) if is_deleted(_id_of(folder), to)]:
-        raise Deleted(deleted)
-
-
-def _watch(wanted: list[Path], to: dict[str, str]) -> Callable[[], None]:
-    """Return a function to be called during an upload, which looks for the reason when no more runs are sent."""
-    counts = [len(wanted)]
-
-    def look() -> None:
-        counts.append(sum(map(is_pending, wanted)))
-        if counts[-1] and counts.count(counts[-1]) == 2:  # once for each standstill
-            _refuse_deleted(wanted, to)
-            say(f"W&B is slow or does not answer; its client keeps trying to send {plural(counts[-1], 'run')}")
-
-    return look
-
-
-def run_wandb_cli(words: Sequence[str], look: Callable[[], None] = lambda: None) -> list[str]:
-    """Run a `wandb` command; returns the error messages in its output.
-
-    `look` is called every `PATIENCE` seconds. If it raises an error, the command is ended.
-    """
-    own = {name: value for name, value in os.environ.items() if name != "WANDB_SERVICE"}  # or ours would go on sending
-    with subprocess.Popen([*WANDB, *words], stderr=subprocess.PIPE, text=True, env=own) as process:
-        try:
-            while (said := _stderr_of(process)) is None:
-                look()
-        finally:
-            _end(process)
-    return [line.partition("ERROR")[2].strip() for line in said.splitlines() if "ERROR" in line]
-
-
-def _stderr_of(process: subprocess.Popen[str]) -> str | None:
-    """Return the error output of a process if it ends within `PATIENCE` seconds, else None."""
-    try:
-        return process.communicate(timeout=PATIENCE)[1]
-    except subprocess.TimeoutExpired:
-        return None
-
-
-def _end(process: subprocess.Popen[str]) -> None:
-    """Kill a `wandb` command that still runs, and its background process."""
-    if process.poll() is None:
-        with suppress(psutil.NoSuchProcess):
-            for child in psutil.Process(process.pid).children(recursive=True):
-                child.kill()
-        process.kill()
-
-
-def is_readable(folder: Path) -> bool:
-    """Check whether W&B can read an offline run to its end."""
-    done = subprocess.run([*WANDB, "leet", "inspect", "--summary", "--json", folder], capture_output=True, text=True)
-    return done.returncode == 0 and "exit_code" in json.loads(done.stdout)
+    sent = write_all(send, pending)
+    if deleted := len(pending) - len(sent):
+        say(f"not sent again: {plural(deleted, 'run')} deleted in W&B")
+    there = fetch_runs(sources, to) if sent else there
+    if lost := [name for name in sent if name not in there or not there[name].has_ended]:
+        raise DataError(f"the upload lacks {plural(len(lost), 'run')}: {again}")
