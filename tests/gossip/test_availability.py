@@ -191,32 +191,3 @@ def test_ties_are_broken_at_random() -> None:
     clock = Clock(law="constant")
     first = {talks(schedules.availability(ring, 10.0, 32, seed, clock))[0] for seed in range(30)}
     assert len({(i, j) for _, i, j in first}) > 8
-
-
-def test_a_barrier_costs_time_where_gradients_are_uneven() -> None:
-    """No time is lost if all gradients take equally long; more is lost the more they vary, and most on the ring."""
-    ring, complete = (topology.build(name, 16) for name in ("ring", "complete"))
-
-    def idle(graph: nx.Graph, variation: float) -> float:
-        return schedules.barrier_idle(graph, 16 * 300, 0, Clock(law="gamma", variation=variation))
-
-    assert schedules.barrier_idle(ring, 16 * 300, 0, Clock(law="constant")) == 0
-    assert 0 <= idle(complete, 1.0) < idle(ring, 0.3) < 0.05 < idle(ring, 1.0) < 0.2
-
-
-def test_two_workers_at_a_barrier_wait_for_one_another() -> None:
-    """The lost time agrees with a direct simulation of two workers.
-
-    They average once both have begun their k-th gradient; each begins the next one after that averaging and its own
-    gradient.
-    """
-    lost = 0.0
-    begun = [0.0, 0.0]
-    lengths = [clocks.durations(Clock(), worker, 0) for worker in (0, 1)]
-    for _ in range(400):
-        met = max(begun)
-        ends = [start + next(own) for start, own in zip(begun, lengths, strict=True)]
-        lost += sum(max(0.0, met - end) for end in ends)
-        begun = [max(met, end) for end in ends]
-    found = schedules.barrier_idle(topology.build("path", 2), 800, 0, Clock())
-    assert found == pytest.approx(lost / (2 * max(begun)), rel=0.02)

@@ -233,40 +233,6 @@ def availability(
     return merge(len(graph), gradient_time, computes, np.array([talk[0] for talk in talks]), np.sort(pairs, axis=1))
 
 
-def barrier_idle(graph: nx.Graph, gradients: int, seed: int, clock: Clock = EXPONENTIAL) -> float:
-    """Return the fraction of the workers' time that is lost if they wait for averagings, as in the released code.
-
-    There, each worker makes one averaging per gradient, with any neighbour that is free, and starts its next gradient
-    only when both have ended. With `availability` workers never wait.
-    """
-    matchmaker = Matchmaker(graph, seed)
-    met = [False] * len(graph)
-    lengths = [clocks.durations(clock, worker, seed) for worker in graph]
-    ends: list[tuple[float, int]] = []
-    since: dict[int, float] = {}  # by waiting worker: when its gradient ended
-    lost = time = 0.0
-
-    def begin(worker: int) -> None:
-        nonlocal lost
-        met[worker] = False
-        heapq.heappush(ends, (time + next(lengths[worker]), worker))
-        if (partner := matchmaker.partner_of(worker)) is not None:
-            met[worker] = met[partner] = True
-            if partner in since:
-                lost += time - since.pop(partner)
-                begin(partner)
-
-    for worker in graph:
-        begin(worker)
-    for _ in range(gradients):
-        time, worker = heapq.heappop(ends)
-        if met[worker]:
-            begin(worker)
-        else:
-            since[worker] = time
-    return lost / (time * len(graph))
-
-
 def communications_owed(rate: float, seed: int, worker: int) -> Iterator[int]:
     """Yield the number of averagings that each gradient of a worker adds: Poisson with mean `rate`."""
     draws = seeding.generator(seed, "communications owed", worker)
