@@ -9,7 +9,7 @@ import torch
 from torch import Tensor, nn
 
 from unlocked import optim, registry, seeding
-from unlocked.gossip._modules import Modules
+from unlocked.gossip.modules import Modules
 from unlocked.gossip.workers import Evaluator, Networks, Streams, flat_parameters
 from unlocked.papers.acid.settings import NetworkRun
 from unlocked.papers.base import Measurement
