@@ -5,6 +5,7 @@
     python3 reproduce.py papers            build only the papers' numbered tables and figures
     python3 reproduce.py cells acid_table_4     list published values, ours, and the command that trains them
     python3 reproduce.py report            show all of them on one page, results/quick/report.html
+    python3 reproduce.py all --help        list all that can be built
     python3 reproduce.py -n                show what would be done
     python3 reproduce.py --config scale=reduced device=cuda     change settings, see docs/settings.md
     python3 reproduce.py test              run the core tests; -m "not long" runs all but the longest
@@ -214,7 +215,7 @@ def make_environment(tests=True, needs_gpu=False):
 
 
 def command(arguments):
-    """Return the module to run (pytest, `unlocked` or Snakemake) and its arguments."""
+    """Return the module to run (pytest or `unlocked`) and its arguments."""
     if arguments[:1] == ["test"]:
         # One process per core. Tests of the same file share trained runs, so they stay in one process. Files are run in
         # the order defined in tests/conftest.py.
@@ -223,23 +224,18 @@ def command(arguments):
         )
         tier = [] if selects else ["-m", "core and not long"]
         return ["pytest", "-n", "logical", "--dist", "loadfile", "--no-loadscope-reorder", *tier, *arguments[1:]]
-    from unlocked import cli
-    from unlocked.workflow import targets
+    from unlocked.cli import insert_reproduce
 
-    if targets.is_command(arguments, {action.__name__: options for action, options in cli.COMMANDS.items()}):
-        return ["unlocked", *arguments]
-    if {"-h", "--help"} & set(arguments):
-        print(f"{__doc__}\n{targets.describe_targets(ROOT)}")
-        sys.exit()
-    if line := targets.explain_unknown(arguments, ROOT):
-        fail(line)
-    return ["snakemake", *targets.snakemake_arguments(arguments)]
+    return ["unlocked", *insert_reproduce(arguments)]
 
 
 def main():
     """Create the environment, then replace this process by the command."""
     require_machine()
     sys.path.insert(0, str(ROOT / "src"))  # for modules that need no installed packages
+    if sys.argv[1:] in (["-h"], ["--help"]):
+        print(__doc__)
+        return
     module, *arguments = command(sys.argv[1:])
     is_here = not any(word.startswith(("--profile", "--executor")) for word in arguments)  # not a cluster's GPUs
     make_environment(module == "pytest", is_here and any(word.startswith("device=cuda") for word in arguments))
@@ -247,8 +243,6 @@ def main():
     from unlocked._utils import paths
 
     paths.find_home()
-    if module == "snakemake" and (line := paths.unwritable_message(arguments)):
-        fail(line)
     # so that the environment's snakemake, wandb and unlocked are found first
     os.environ["PATH"] = f"{PYTHON.parent}{os.pathsep}{os.environ.get('PATH', '')}"
     # this clone's code, even if .venv belongs to another one or cannot be adapted

@@ -2,6 +2,7 @@
 # `src/unlocked/analysis/statistics.py` if it needs a new statistic.
 #   kind            published (made by the paper, the default), ours, others (made by another paper), or check (a formula)
 #   claim, source   the claim in our words, and where the paper makes it; quoted if the wording was checked
+#   main            whether it is a main claim of its paper: three seeds of its runs are trained before all others
 #   needs           runs, as in items.yaml, with the scale's `claim_seeds`; `experiments` are translated by the scale.
 #                   A scale can set other seeds, training setups (`regimes`) and `values` for a claim, and add a `note`
 #   conditions      how the claim is tested here; the values that the runs have for `settings` are printed with it
@@ -321,6 +322,7 @@ A6:
       between: [0.9, 1.1]
 A7:
   paper: acid
+  main: true
   claim: On a large ring, A²CiD² lowers the training loss and raises the accuracy.
   source: Nabli et al. 2023, figure 4, tables 4 and 5
   values: *many
@@ -630,6 +632,7 @@ A14:
       printed: { value: -1.0, source: "table 2: n against n²" }
 B1:
   paper: forward_gradient
+  main: true
   claim: Local guesses are more accurate than random ones.
   source: 'Fournier et al. 2023, tables 2, 7 and 8; abstract: "drastically improves on random noise"'
   conditions: >
@@ -755,6 +758,7 @@ B3:
       arguments: { measure: alignment_local_activity, against: alignment_fixed_ntk_activity, of: *study, to: *study }
 B4:
   paper: forward_gradient
+  main: true
   claim: A gap to backpropagation remains.
   source: "Fournier et al. 2023, the title's question; tables 2, 3, 7 and 8"
   conditions: >

@@ -30,8 +30,8 @@ def snakemake(*words: str, settings: tuple[str, ...], root: Path = ROOT, profile
 
 
 def workflow(*items: str, settings: tuple[str, ...] = (), little: str = LITTLE) -> list[str]:
-    """Return a Snakemake command for a very small workflow that writes checkpoints as often as possible."""
-    return snakemake(*items, settings=("wandb=disabled", "checkpoint_minutes=0", f"set={little}", *settings))
+    """Return a Snakemake command for a very small workflow that writes checkpoints often."""
+    return snakemake(*items, settings=("wandb=disabled", "checkpoint_minutes=0.002", f"set={little}", *settings))
 
 
 def finish(line: list[str], folder: Path, **options: Any) -> subprocess.CompletedProcess:

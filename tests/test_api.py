@@ -13,7 +13,7 @@ from torch import nn
 from unlocked import cli
 from unlocked.forward_gradient import ForwardGradient, Method
 from unlocked.planning.config import ROOT
-from unlocked.workflow import _commands_docs
+from unlocked.workflow import commands_docs
 
 ENTRIES = re.findall(r"::: (\S+)(?:\n +options: \{ members: \[?(.*?)\]? \})?", (ROOT / "docs/api.md").read_text())
 
@@ -46,7 +46,7 @@ def test_arguments_are_described_and_examples_run(path, members):
 
 
 def test_the_page_of_commands_is_current():
-    assert _commands_docs.PAGE.read_text() == _commands_docs.render_page(cli.parser())
+    assert commands_docs.PAGE.read_text() == commands_docs.render_page(cli.parser())
 
 
 def test_the_plain_step_equals_the_library():

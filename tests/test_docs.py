@@ -19,8 +19,7 @@ import pytest
 from unlocked import cli
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.workflow import targets
-from unlocked.workflow.rules import Setup
+from unlocked.workflow.setup import read_setup
 
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").glob("*.md"))]
 README = (ROOT / "README.md").read_text()
@@ -28,7 +27,6 @@ WORKFLOW = "".join(path.read_text() for path in [ROOT / "Snakefile", *(ROOT / "w
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 PROGRAM = re.compile(r"(?:\.venv/bin/)?(unlocked|snakemake|wandb|pre-commit|pip)|python3 reproduce\.py")
 EXAMPLES = {"ID": "x", "TARGET": "x", "KEY=VALUE": "a=b", "FILE": "f", "NAME": "x", "CONFIG...": "f", "CONFIG": "f"}
-OPTIONS = {action.__name__: options for action, options in cli.COMMANDS.items()}
 
 
 def blocks(page: Path, *languages: str) -> list[str]:
@@ -67,7 +65,7 @@ def test_commands(line: str, plan: Plan) -> None:
         assert rest[0] in {action.__name__ for action in cli.COMMANDS}
         if len(rest) > 1:  # a single word only mentions a command
             cli.parser().parse_args(rest)  # exits, which fails the test, if an option does not exist
-    elif words[:2] == ["python3", "reproduce.py"] and targets.is_command(rest[1:], OPTIONS):
+    elif words[:2] == ["python3", "reproduce.py"] and cli.insert_reproduce(rest[1:]) == rest[1:]:
         cli.parser().parse_args(rest[1:])
     elif program == "snakemake" or words[:2] == ["python3", "reproduce.py"]:
         check_workflow(rest[program == "python3" :], plan)
@@ -77,7 +75,7 @@ def test_commands(line: str, plan: Plan) -> None:
 
 @functools.cache
 def check_settings(**settings: object) -> None:
-    Setup.read_or_exit(settings)
+    read_setup(settings)
 
 
 def check_workflow(words: list[str], plan: Plan) -> None:

@@ -5,7 +5,7 @@
 # scale can leave out parts of a grid, and says so in `note`.
 # `experiments` lists a figure's curves in the paper's own settings. Without `needs`, a scale translates and runs each
 # curve, and each cell of a table. With `needs`, the other curves and cells can be asked for, and get the setting of the
-# nearest of these runs. `headline` names the cells that come first. `cells_of` takes the cells and runs of other tables.
+# nearest of these runs. `cells_of` takes the cells and runs of other tables.
 # `panels` lists the metrics of these runs that the W&B report plots (`cosine/0`: of block 0), by kind: over_epochs,
 # over_time (simulated; over_log_time: its logarithm), final (the last value). `view` lists those of a saved view.
 figure_1:
@@ -164,7 +164,6 @@ table_4:
     Accuracy of the average of all workers. One communication per gradient. All runs compute the same total number of
     gradients.
   build: unlocked.papers.acid.items.paper_tables.table_4
-  headline: [{ workers: 64, graph: [ring, null] }]
   panels: { final: [test_accuracy] }
   needs:
     - grid: { method: allreduce, workers: "${scale.acid.workers}" }

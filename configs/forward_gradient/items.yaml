@@ -20,7 +20,6 @@ table_2:
     connections.
   build: unlocked.papers.forward_gradient.items.paper_tables.global_target
   panels: { final: [test_accuracy] }
-  headline: [{ data.name: cifar10, distribution: gaussian }]
 table_3:
   kind: table
   label: Table 3
@@ -31,7 +30,6 @@ table_3:
     kinds; they perturb the activities or the weights. Each block is one residual block.
   build: unlocked.papers.forward_gradient.items.paper_tables.global_target
   panels: { final: [test_accuracy] }
-  headline: [{ data.name: cifar10, guess: [global, local], auxiliary: [cnn, null] }]
 table_4:
   kind: table
   label: Table 4
@@ -42,7 +40,6 @@ table_4:
     or along a random guess.
   build: unlocked.papers.forward_gradient.items.paper_tables.table_4
   panels: { final: [test_accuracy] }
-  headline: [{ model.name: resnet18_8, guess: local, auxiliary: cnn }]
 table_5:
   kind: table
   label: Table 5

@@ -215,9 +215,9 @@ def evaluate(arguments: argparse.Namespace) -> None:
 
 def reproduce(arguments: argparse.Namespace) -> None:
     """Build tables and figures, e.g. acid_figure_1, training what they need. `reproduce --help` lists them."""
-    from unlocked.workflow import targets
+    from unlocked.workflow.reproduce import run_snakemake
 
-    targets.build(arguments.words, paths.ROOT)
+    run_snakemake(arguments.words)
 
 
 def cells(arguments: argparse.Namespace) -> None:
@@ -398,12 +398,12 @@ def docs(arguments: argparse.Namespace) -> None:
 def settings(arguments: argparse.Namespace) -> None:
     """List all settings."""
     from unlocked.items.output import write_text
-    from unlocked.workflow import _commands_docs, settings_docs
+    from unlocked.workflow import commands_docs, settings_docs
 
     page = settings_docs.render_page()
     print(write_text(paths.writable_path(settings_docs.PAGE), page) if arguments.write else page)
     if arguments.write:
-        print(write_text(paths.writable_path(_commands_docs.PAGE), _commands_docs.render_page(parser())))
+        print(write_text(paths.writable_path(commands_docs.PAGE), commands_docs.render_page(parser())))
 
 
 PLANNED = "--scale --set --runtime"
@@ -473,6 +473,19 @@ def parser() -> argparse.ArgumentParser:
                 place.add_argument(name, **OPTIONS[name] | (_SCALES.get(action, {}) if name == "--scale" else {}))
         own.set_defaults(action=action)
     return top
+
+
+def insert_reproduce(words: Sequence[str]) -> list[str]:
+    """Return the arguments of `unlocked` for those of `reproduce.py`, which name a command or else targets.
+
+    A name that is both is the target, unless one of the command's options is given, as in `report --scale reduced`.
+    """
+    options = {action.__name__: set(names.split()) - {"--dry-run"} for action, names in COMMANDS.items()}
+    name = "".join(words[:1])
+    is_target = name in ("runs", "claims", "pilot", "report")
+    if name in options and (not is_target or options[name] & {word.partition("=")[0] for word in words}):
+        return list(words)
+    return ["reproduce", *words]
 
 
 def run_command(action: Callable[[argparse.Namespace], int | None], parsed: argparse.Namespace) -> int:

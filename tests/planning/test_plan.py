@@ -19,7 +19,8 @@ from unlocked.planning import config
 from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.planning.schema import Need, Part
 from unlocked.settings import build, flatten
-from unlocked.workflow import rules
+from unlocked.workflow.choice import choose_work
+from unlocked.workflow.setup import read_setup
 
 
 @pytest.fixture(scope="module")
@@ -311,17 +312,14 @@ def test_a_setting_that_no_run_has_is_said(capsys: pytest.CaptureFixture[str]) -
 
 SNAKEMAKE = """
 import sys
-from types import SimpleNamespace
-from unlocked.workflow import rules as workflow
-setup = workflow.Setup.read_or_exit({})
-modifier, dag = SimpleNamespace(modify_rulename=str), SimpleNamespace(forcefiles=set())
-settings = {"is_main_process": True, "executor_plugin": None, "touch": False}
-call = setup.call(SimpleNamespace(modifier=modifier, dag=dag, **settings))
-for name, run in setup.plan.runs.items():
-    workflow.resources_of(run), call.needs_of_run(name)
+from unlocked.workflow import fork_server, progress
+from unlocked.workflow.choice import choose_work
+from unlocked.workflow.setup import read_setup
+choose_work(read_setup({"scale": "paper", "cells": "forward_gradient_figure_4"}), ["check"])
+setup = read_setup({"hours": 1})
+choose_work(setup)
 for item in setup.plan.items.values():
-    workflow.item_code(item), setup.plan.caption(item)
-    workflow.outputs(setup, item, lambda path, **_: path)
+    setup.digest_item(item), setup.plan.caption(item)
 heavy = {'torch', 'torchvision', 'pandas', 'scipy', 'matplotlib', 'wandb', 'sklearn'} & set(sys.modules)
 assert not heavy, heavy
 """
@@ -333,20 +331,12 @@ def test_snakemake_needs_nothing_heavy() -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_an_item_on_request_is_drawn_if_no_other_was_shipped(monkeypatch):
-    shipped = []
-    monkeypatch.setattr(rules, "was_shipped", lambda item, _: item.name in shipped)
-    for name in ("acid_engines", "acid_figure_1"):
-        shipped.append(name)
-        setup = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=true", "reuse": "shipped"})
-        assert rules.files_of_items(setup) == [*rules.files_of(setup, setup.plan.items[name]).values()]
-
-
 def test_an_item_on_request_is_a_target_but_no_part_of_all() -> None:
-    usual = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=false"})
-    fewer = rules.Setup.read_or_exit({"set": "acid.items.engines.on_request=true"})
+    usual = read_setup({"set": "acid.items.engines.on_request=false"})
+    fewer = read_setup({"set": "acid.items.engines.on_request=true"})
     item = fewer.plan.item("acid_engines")
-    assert {*rules.files_of_items(usual)} - {*rules.files_of_items(fewer)} == {*rules.files_of(fewer, item).values()}
+    assert {*choose_work(usual).items} - {*choose_work(fewer).items} == {item.name}
+    assert choose_work(fewer, [item.name]).runs.keys() == {*item.runs}
     only_its = {name for name in item.runs if fewer.plan.items_of(name) == [item.name]}
     assert only_its
     assert fewer.plan.runs == usual.plan.runs

@@ -12,8 +12,7 @@ from unlocked.items import latex
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
-from unlocked.planning.plan import Plan
-from unlocked.workflow import rules
+from unlocked.workflow.setup import read_setup
 
 GOOD = 'table_4,all-reduce,n = 4,94.50,0.1,"a paper, Table 4",2024-05-01'
 Write = Callable[..., None]
@@ -55,8 +54,8 @@ def test_a_value_that_cannot_stand_is_refused(write: Write, line: str, words: li
         published.read_user_values("acid")
     assert "\n" not in str(caught.value)
     assert all(word in str(caught.value) for word in ["acid.csv, line 3", *words])
-    with pytest.raises(SystemExit, match=r"^unlocked: .*acid.csv, line 3"):
-        rules.Setup.read_or_exit({})
+    with pytest.raises(DataError, match=r"acid.csv, line 3"):
+        read_setup({})
 
 
 def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> None:
@@ -129,10 +128,10 @@ def test_published_values_stand_beside_ours(write: Write) -> None:
 
 
 def test_editing_a_value_redraws_its_table_alone(write: Write) -> None:
-    plan = Plan("quick", only=["acid_table_4", "acid_table_5", "acid_figure_3"])
+    setup = read_setup({})
 
     def codes() -> dict[str, str]:
-        return {name: rules.item_code(item) for name, item in plan.items.items()}
+        return {name: setup.digest_item(item) for name, item in setup.plan.items.items()}
 
     write()
     before = codes()

@@ -157,10 +157,11 @@ def test_the_half_epoch_of_the_readmes_check_agrees():
 @pytest.mark.slow
 def test_the_target_plans_one_run_and_refuses_small_ones(tmp_path):
     done = finish(snakemake("check", "-n", settings=("wandb=disabled",)), tmp_path)
-    assert re.search(r"global-local-activity-cnn-b8-s0-\w+\n(.*\n)*chosen: 1 run", done.stdout), done.stderr
-    done = finish(snakemake("check", "-n", settings=("scale=quick",)), tmp_path)
+    assert re.search(r"run=global-local-activity-cnn-b8-s0-\w+", done.stdout), done.stderr
+    assert "1 run to train" in done.stderr
+    done = finish(snakemake("check", "-n", settings=("set=forward_gradient.training.model.width=0.5",)), tmp_path)
     assert done.returncode
-    assert "whose curves are not published" in done.stderr
+    assert "no published curve" in done.stderr
 
 
 @pytest.mark.long

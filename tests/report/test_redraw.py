@@ -12,14 +12,17 @@ import pytest
 
 from fakes import fake_sources
 from scales import read_plan
+from unlocked import revision
 from unlocked.errors import DataError
 from unlocked.items import output
+from unlocked.planning import _shipped
 from unlocked.planning.plan import Plan
 from unlocked.report import build as builds
 from unlocked.report import redraw, runs_table
 from unlocked.report.sources import FIGURES
 from unlocked.store.archive import pack, read
-from unlocked.workflow import rules
+from unlocked.workflow.choice import choose_work
+from unlocked.workflow.setup import read_setup
 
 WITHOUT_HISTORIES = ("acid_learning_rate", "acid_strength", "acid_engines", "claims_verdicts")
 
@@ -110,17 +113,25 @@ def test_a_shipped_scale_trains_only_shipped_runs(scale):
     assert {*read_plan(scale).default_runs} <= {*pd.read_csv(FIGURES / scale / "runs.csv", usecols=["run"])["run"]}
 
 
-def test_all_that_photographs_builds_was_shipped() -> None:
-    """So `all` draws the same items with `reuse=shipped` and without."""
-    settings = {"scale": "photographs", "reuse": "shipped"}
-    some, every = (rules.files_of_items(rules.Setup.read_or_exit(own)) for own in (settings, {"scale": "photographs"}))
-    assert "paper_figures/photographs/claims/effects.pdf" in some
-    assert all((FIGURES.parent / path).is_file() for path in some)
-    assert some == every
-    more = {"scale": "photographs", "set": "acid.items.engines.on_request=false"}
-    shipped, trained = (rules.files_of_items(rules.Setup.read_or_exit(own)) for own in (settings | more, more))
-    assert shipped == some  # an item that was not shipped is only built by training
-    assert {*shipped} < {*trained}
+@pytest.mark.parametrize("scale", ["photographs", "reduced"])
+def test_a_shipped_scale_is_drawn_without_training(scale, monkeypatch):
+    """Unless it is wanted again, or the code that trains was edited."""
+    setup = read_setup({"scale": scale})
+    choice = choose_work(setup)
+    assert not choice.runs
+    assert {*choice.items} == {*setup.plan.default_items}
+    assert {*choice.items} <= {*choose_work(read_setup({"scale": scale, "reuse": "shipped"})).items}
+    again = choose_work(read_setup({"scale": scale, "again": True})).runs
+    assert again.keys() == setup.plan.default_runs.keys()
+    monkeypatch.setattr(revision, "find_edits", lambda: {"gossip/momentum.py": "0"})
+    assert choose_work(setup).runs.keys() == {name for name in again if setup.plan.runs[name].paper == "acid"}
+
+
+def test_runs_without_histories_are_trained_for_a_changed_figure():
+    setup = read_setup({"scale": "reduced", "set": "seeds=[0]"})
+    packed = set().union(*map(_shipped.read_packed_ids, _shipped.list_packs(FIGURES / "reduced" / "runs.csv")))
+    needed = {name for item in setup.plan.default_items.values() if not item.cells for name in item.runs}
+    assert choose_work(setup).runs.keys() >= needed - packed != set()
 
 
 @pytest.mark.parametrize("change", ["acid.strength_workers=[16]", "acid.items.strength.seeds=1"])

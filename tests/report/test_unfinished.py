@@ -8,7 +8,6 @@ import pandas as pd
 import pytest
 
 from comparison import of_other_code
-from scales import read_plan
 from unlocked import cli
 from unlocked.planning import _shipped
 from unlocked.planning._selection import select_cells
@@ -19,8 +18,8 @@ from unlocked.store import archive
 from unlocked.store.catalogue import Catalogue
 from unlocked.tracking import reports
 from unlocked.training import runner
-from unlocked.workflow._choice import Request, choose_runs, share_cores
-from unlocked.workflow.rules import Setup
+from unlocked.workflow.choice import choose_work
+from unlocked.workflow.setup import read_setup
 
 SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=4"]
 SMALL += ["acid.training.data.train_limit=128", "acid.training.evaluation.points=4"]
@@ -90,21 +89,18 @@ def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
     assert f"{runs[2].id}, epoch 3 of 4" in reports.write(sources)[0].read_text()
 
 
-def test_unfinished_runs_come_first_and_cost_what_is_left(sources, runs, plan):
-    choice = choose_runs(plan, sources.catalogue, Request(hours=1))
-    assert {*list(choice.runs)[:2]} == {runs[1].id, runs[2].id}
-    assert choice.seconds[runs[2].id] - 0.5 == pytest.approx((choice.seconds[runs[3].id] - 0.5) / 4)
-    limited = Plan("quick", SMALL, {"until": 2}, ITEMS)
-    assert [*choose_runs(limited, Catalogue(limited, sources.results), Request(RING)).runs] == [runs[1].id, runs[3].id]
+def test_unfinished_runs_come_first_and_cost_what_is_left(sources, runs):
+    settings = {"set": SMALL, "results": str(sources.results)}
+    seconds = choose_work(read_setup(settings | {"hours": 1})).runs
+    assert {*list(seconds)[:2]} == {runs[1].id, runs[2].id}
+    assert seconds[runs[2].id] - 0.5 == pytest.approx((seconds[runs[3].id] - 0.5) / 4)
+    assert [*choose_work(read_setup(settings | {"until": 2, "cells": RING})).runs] == [runs[1].id, runs[3].id]
 
 
-@pytest.mark.parametrize(
-    ("seeds", "cores", "threads"), [("0", 4, [4]), ("0,1", 5, [2, 2]), ("0,1", 3, []), ("0", 1, [])]
-)
-def test_long_runs_get_idle_cores(seeds, cores, threads, results):
-    plan = read_plan("paper")
-    choice = choose_runs(plan, Catalogue(plan, results, results), Request(f"acid published=93.08 seed={seeds}"))
-    assert [*share_cores(choice, choice.runs, cores).threads.values()] == threads
+@pytest.mark.parametrize(("seeds", "cores", "threads"), [("0", 4, 4), ("0,1", 5, 2), ("0,1", 3, 1), ("0", 1, 1)])
+def test_long_runs_get_idle_cores(seeds, cores, threads):
+    setup = read_setup({"scale": "paper", "cells": f"acid published=93.08 seed={seeds}"})
+    assert choose_work(setup, at_once=cores, cores=cores).threads == threads
 
 
 @pytest.mark.parametrize("name", ["acid_strength", "acid_released_code"])
@@ -136,8 +132,8 @@ def test_shipping_adds_files_and_rewrites_no_archive(sources, runs, monkeypatch,
 def test_training_a_cell_leaves_the_shipped_files_alone(results, monkeypatch):
     monkeypatch.chdir(FIGURES.parent)
     settings = {"scale": "photographs", "results": str(results), "data_root": str(results), "cells": "acid_table_5"}
-    setup = Setup.read_or_exit(settings)
-    assert (setup.figures, setup.packs_runs) == (results / "figures", False)
+    setup = read_setup(settings)
+    assert setup.figures == results / "figures"
     drawn, other = map(setup.plan.item, ("acid_table_5", "acid_table_4"))
     build.build(drawn, setup.plan, results, setup.figures)
     for figures in (FIGURES, setup.figures):

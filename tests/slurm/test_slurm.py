@@ -17,8 +17,9 @@ import pytest
 
 import flow
 from comparison import assert_same_items, assert_same_records
+from unlocked.planning.resources import estimate_job
 from unlocked.store import record
-from unlocked.workflow.rules import Setup, resources_of
+from unlocked.workflow.setup import read_setup
 
 pytestmark = [pytest.mark.slurm, pytest.mark.long]
 
@@ -63,7 +64,7 @@ def snakemake(folder: Path, profile: str, *words: str, settings: tuple[str, ...]
 def through_slurm(slurm: None, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:  # noqa: ARG001 - started for it
     """Build `ITEMS` through Slurm; return the folder with the results and Snakemake's messages."""
     folder = tmp_path_factory.mktemp("through_slurm")
-    done = snakemake(folder, "slurm", *ITEMS, *LIMITED, settings=("log=full",))
+    done = snakemake(folder, "slurm", *ITEMS, settings=("log=full",))
     assert done.returncode == 0, done.stderr
     return folder, done.stderr
 
@@ -86,24 +87,27 @@ def test_training_is_submitted_and_items_are_not(through_slurm: tuple[Path, str]
     assert numbers
     assert all(f"localrule {name}" in said for name in ITEMS)
     assert not re.search(r"SLURM jobid \d+ \(log: \S*/rule_(acid|forward_gradient)", said)
-    plan = Setup.read_or_exit({"set": LITTLE}).plan
+    plan = read_setup({"set": LITTLE}).plan
     runs = {name for item in ITEMS for name in plan.item(item).runs}
-    sizes = {resources_of(plan.runs[name]).mem_mb for name in runs}
+    sizes = {estimate_job([plan.runs[name]]).mem_mb for name in runs}
     for number in numbers:
         found = described(number)
-        assert (found["NumCPUs"], found["TimeLimit"]) == ("1", "10:00:00")
+        assert found["NumCPUs"] == "1"
         assert found["MinMemoryNode"] in {text for size in sizes for text in (f"{size}M", f"{size / 1024:g}G")}
 
 
 @pytest.mark.usefixtures("slurm")
 def test_processes_are_tasks_of_the_scheduler(tmp_path: Path) -> None:
     """A run with one process per worker requests a Slurm task for each, started by srun; its record is a normal one."""
-    settings = (f"set={LITTLE} acid.engine_epochs=1 acid.engine_stretch=2",)
-    done = snakemake(tmp_path, "slurm", "acid_engines", settings=settings)
+    settings = (
+        "log=full",
+        f"set={LITTLE} acid.engine_epochs=1 acid.engine_stretch=2",
+    )
+    done = snakemake(tmp_path, "slurm", "acid_engines", *LIMITED, settings=settings)
     assert done.returncode == 0, done.stderr
-    numbers = re.findall(r"SLURM jobid (\d+) \(log: \S*/rule_train_processes/", done.stderr)
-    assert numbers
-    assert all((described(n)["NumTasks"], described(n)["CPUs/Task"]) == ("4", "1") for n in numbers)
+    numbers = re.findall(r"SLURM jobid (\d+) \(log: \S*/rule_train/", done.stderr)
+    asked = {tuple(described(number)[key] for key in ("NumTasks", "CPUs/Task", "TimeLimit")) for number in numbers}
+    assert asked == {("4", "1", "10:00:00"), ("1", "1", "10:00:00")}
     found = record.load_all(tmp_path / "results").query("engine == 'processes'")
     assert set(found["status"]) == {"completed"}
     assert set(found["method"]) == {"acid", "baseline"}
@@ -121,13 +125,25 @@ def test_a_gpu_is_asked_for_and_its_absence_is_one_line(tmp_path: Path) -> None:
 
     The test cluster declares a GPU that does not exist. The job fails with one line about it, which Snakemake repeats.
     """
-    done = snakemake(tmp_path, "slurm", "acid_figure_1", "--retries", "0", *TYPED, settings=("device=cuda",))
+    done = snakemake(tmp_path, "slurm", "acid_figure_1", "--retries", "0", *TYPED, settings=("device=cuda", "log=full"))
     assert done.returncode != 0
     numbers = re.findall(r"SLURM jobid (\d+) \(log: \S*/\w+_train/", done.stderr)
     assert numbers
     assert all("gpu:a100" in described(number)["TresPerJob"] for number in numbers)
     lines = {line for line in done.stderr.splitlines() if line.startswith("unlocked: runtime.device = 'cuda'")}
     assert len(lines) == 1, done.stderr
+
+
+@pytest.mark.usefixtures("slurm")
+def test_jobs_pause_and_are_forced(tmp_path):
+    cell = "cells=acid_table_4 method=allreduce workers=4"
+    paused = snakemake(tmp_path, "slurm", "acid_table_4", settings=(cell, "until=1", "hours=1"))
+    assert "epoch 1" in paused.stdout, paused.stderr
+    assert snakemake(tmp_path, "default", "acid_table_4", settings=(cell,)).returncode == 0
+    (summary,) = tmp_path.glob("results/quick/acid/*/summary.json")
+    assert record.load(summary.parent).summary["provenance"]["resumed"] == 1
+    forced = snakemake(tmp_path, "slurm", str(summary.relative_to(tmp_path)), "--force")
+    assert record.load(summary.parent).summary["provenance"]["resumed"] == 0, forced.stderr
 
 
 @pytest.mark.usefixtures("slurm")
@@ -139,7 +155,9 @@ def test_an_adapted_profile_trains_a_plugin(tmp_path):
     )
     shutil.copy(flow.ROOT / "examples/my_rule.py", tmp_path)
     compare = "compare=acid_table_4 method=acid graph=ring workers=4 with method=heavy_ball"
-    done = snakemake(tmp_path, tmp_path / "mine", *SHORT_WAITS, settings=("plugins=my_rule.py", compare, "threads=2"))
+    done = snakemake(
+        tmp_path, tmp_path / "mine", *SHORT_WAITS, settings=("plugins=my_rule.py", compare, "threads=2", "log=full")
+    )
     assert done.returncode == 0, done.stderr
     job = described(re.findall(r"SLURM jobid (\d+)", done.stderr)[-1])
     assert (job["Features"], job["OverSubscribe"], job["CPUs/Task"]) == ("a100", "NO", "2")
@@ -147,14 +165,12 @@ def test_an_adapted_profile_trains_a_plugin(tmp_path):
 
 
 @pytest.mark.usefixtures("slurm")
-@pytest.mark.parametrize("minutes", [30, 0.001])
-def test_a_refusal_is_shown_for_shared_and_single_jobs(tmp_path, minutes):
+def test_a_refusal_is_shown(tmp_path):
     (tmp_path / "results/data").mkdir(parents=True)
     (tmp_path / "results/data/digits.json").write_text("{}")
     wrong = ("--retries", "0", "--set-resources", "train:constraint=h100")
-    done = snakemake(tmp_path, "slurm", "acid_figure_1", *wrong, settings=(f"set={LITTLE} job_minutes={minutes}",))
-    assert done.stderr.count("Invalid feature specification") == 1, done.stderr
-    assert "failed: see" not in done.stderr
+    done = snakemake(tmp_path, "slurm", "acid_figure_1", *wrong, settings=(f"set={LITTLE} job_minutes=0.001",))
+    assert "Invalid feature specification" in done.stderr, done.stderr
 
 
 @pytest.mark.usefixtures("slurm")

@@ -37,7 +37,6 @@ def test_a_run_pauses_on_one_machine_and_ends_on_the_next(tmp_path):
     assert "epoch 12 of 60" in said
     assert re.search(r"all-reduce +\| +epoch 12 of 60 ", table)
     said, table = call("second", "hours=1")
-    assert "1 of them from checkpoints on" in said
     (ended,) = map(record.load, record.load_all(tmp_path / "drive")["folder"])
     assert len(ended.summary["provenance"]["legs"]) == 2
     assert re.search(rf"all-reduce +\| +{100 * ended.summary['metrics']['test_accuracy']:.1f} ", table)

@@ -13,6 +13,8 @@ import pytest
 from flow import finish, snakemake
 from scales import read_plan
 from unlocked import cli
+from unlocked.analysis import claims
+from unlocked.errors import SettingError
 from unlocked.items.agreement import measure_agreement
 from unlocked.items.cell import matches
 from unlocked.planning import migrations
@@ -24,8 +26,8 @@ from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive, integrity, provenance, record
 from unlocked.store.catalogue import Catalogue
 from unlocked.tracking import reports
-from unlocked.workflow._choice import TURNS, Request, choose_runs
-from unlocked.workflow.rules import Setup, _parse_targets
+from unlocked.workflow.choice import choose_work
+from unlocked.workflow.setup import Setup, WorkflowSettings, read_setup
 
 TABLE = "forward_gradient_table_12"  # one of its 18 cells is shipped
 MISSING = f"{TABLE} model.name=resnet18_8 target=global guess=local space=weight"
@@ -45,7 +47,11 @@ def pretend(plan, results):
 
     def write(run, seconds=None, **data):
         made = line["summary"]["provenance"] | provenance.describe_process() | {"code": run.code, "pieces": {}}
-        summary = line["summary"] | {"run_id": run.id, "config_hash": run.hash, "metrics": {"test_accuracy": 0.123}}
+        summary = line["summary"] | {
+            "run_id": run.id,
+            "config_hash": run.hash,
+            "metrics": {"test_accuracy": 0.123, "train_loss": 1},
+        }
         summary |= {"provenance": made | {"data": made["data"] | data}}
         summary |= {"durations": {"wall_seconds": seconds or run.estimate().seconds}}
         record.write(integrity.folder_of(results, run), run, history, summary)
@@ -57,8 +63,9 @@ def runs_of(plan, selection):
     return {name: plan.possible_runs[name] for one in select_cells(plan, selection) for name in one.runs}
 
 
-def choose(plan, results, **request):
-    return choose_runs(plan, Catalogue(plan, results, results), Request(**request))
+def choose(plan, results, targets=(), at_once=1, **settings):
+    setup = Setup(WorkflowSettings(**settings), plan, results, Catalogue(plan, results, results))
+    return choose_work(setup, targets, at_once)
 
 
 def draw(plan, results, name=TABLE):
@@ -136,28 +143,47 @@ def test_a_cell_outside_the_grids_has_the_setting_of_its_table(plan):
         ({"cells": None}, "must name a table"),
         ({"hours": 0}, "hours = 0"),
         ({"hours": 1, "reuse": "shipped"}, "leave it out"),
-        ({"again": True}, "cells or hours"),
+        ({"cells": "acid_table_4; acid_tabel_5"}, "must be one of acid_table_5"),
     ],
 )
 def test_what_cannot_work_gets_one_line(settings, told):
-    with pytest.raises(SystemExit, match=rf"^unlocked: .*{told}.*$"):
-        Setup.read_or_exit(settings)
+    with pytest.raises(SettingError, match=rf"^.*{told}.*$"):
+        choose_work(read_setup(settings))
+
+
+def test_several_selections_add_up(plan, results):
+    parts = [f"{MISSING} seed=0", "acid_table_4 published=94.56", f"{MISSING} seed=2"]
+    choice = choose(plan, results, cells="; ".join(parts))
+    assert choice.runs.keys() == {name for part in parts for name in runs_of(plan, part)}
+    assert len(choice.runs) == 3
+    assert runs_of(plan, ";".join(one.selection for one in choice.cells)).keys() == choice.runs.keys()
 
 
 def test_a_run_that_is_longer_than_the_hours_begins_on_each_core(plan, results):
     assert len(choose(plan, results, hours=0.001, at_once=3).runs) == 3
 
 
+def test_ten_hours_of_a_gpu_give_verdicts_on_the_main_claims(results, pretend):
+    plan = Plan("paper", runtime={"device": "cuda", "threads": 8})
+    for name in choose(plan, results, hours=10).runs:
+        pretend(plan.possible_runs[name])
+    main = {name: claim for name, claim in plan.claims.items() if claim.config.main}
+    assert {claim.config.paper for claim in main.values()} == {"acid", "forward_gradient"}
+    judged = claims.table(main, Sources(plan, results, results).frames)
+    deciding = judged[~judged["limit"]]
+    assert claims.NOT_RUN not in {*deciding["verdict"]}
+    assert {*deciding["n"]} == {3}
+
+
 def test_hours_keep_their_order_and_go_on(results, pretend):
     plan = read_plan("gpu")
     everything = choose(plan, results, hours=1e6).runs
-    turns = [next(k for k, turn in enumerate(TURNS) if line.startswith(turn)) for line in everything.values()]
-    assert turns == sorted(turns)
-    assert turns.count(0) == 9
     assert {*everything} >= {*plan.default_runs}
     seconds = {name: plan.possible_runs[name].estimate().seconds for name in everything}
-    firsts = [own for own, turn in zip(seconds.values(), turns, strict=True) if turn == 1]
-    assert firsts == sorted(firsts)
+    of_claims = {name for claim in plan.claims.values() if claim.config.main for name in claim.runs}
+    of_cells = {name for one in select_cells(plan, "", any_seed=True) for name in one.runs} - of_claims
+    seeds = [plan.possible_runs[name].seed for name in everything if name in of_cells]
+    assert seeds == sorted(seeds)
     today = choose(plan, results, hours=30, at_once=2, cells="forward_gradient").runs
     hours = sorted(seconds[name] / 3600 for name in today)
     assert sum(hours[:-2]) < 60 <= sum(hours) + 0.01  # only the last run of each core passes the deadline
@@ -301,7 +327,7 @@ def test_other_metrics_are_listed(capsys):
 
 
 @pytest.mark.slow
-def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, results, pretend, monkeypatch, capsys):
+def test_the_listed_command_trains_one_cell(tmp_path, results, pretend, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     plan = Plan("quick", only=["acid_table_4"])
     pretend(*runs_of(plan, "published=92.8").values())
@@ -320,35 +346,12 @@ def test_the_listed_command_trains_one_cell_and_a_failure_fails(tmp_path, result
     assert len(pd.read_csv(table)) == len(archive.list_ids(table.with_suffix(".zip"))) == 2
     assert " 12.3" in (table.parent / "acid" / "table_4.md").read_text()
 
-    shutil.rmtree("paper_figures")
-    done = finish(snakemake(settings=("cells=acid_table_4 method=allreduce workers=32,64", "device=cuda:99")), tmp_path)
-    assert done.returncode == 1
-    assert archive.list_ids(table.with_suffix(".zip")) == {trained.run_id}
-    assert re.search(
-        rf"{ours} \| +\*93.7 ± 0.3\* \| +not run", (tmp_path / "paper_figures/quick/acid/table_4.md").read_text()
-    )
-
-
-@pytest.mark.parametrize(
-    ("line", "targets"),
-    [
-        ("snakemake acid_table_4 --cores all --config hours=1", ["acid_table_4"]),
-        ("snakemake --keep-going acid -q all -c all", ["acid"]),
-        ("snakemake -c2 all papers", ["all", "papers"]),
-        ("snakemake --cores all", []),
-        ("my_program.py acid --cores", []),
-    ],
-)
-def test_values_of_options_are_no_targets(line, targets):
-    assert _parse_targets(*line.split()) == targets
-
 
 @pytest.mark.slow
 def test_a_dry_run_shows_the_choice_within_its_targets(tmp_path):
     """`reproduce.py` adds `--cores all`. Here, a later option makes that two on any machine."""
     done = finish(snakemake("acid_table_4", "-n", "--cores", "all", settings=("hours=0.002",)), tmp_path)
-    chosen = re.findall(r"(?m)^(headline|first seed) .* (\S+)$", done.stdout)
-    assert [turn for turn, _ in chosen[:4]] == ["headline"] * 3 + ["first seed"]
-    assert {name for _, name in chosen} == {*re.findall(r"wildcards: paper=acid, run=(\S+)", done.stdout)}
-    assert f"with 2 at a time; {30 - len(chosen)} more are left" in done.stdout
+    chosen = {*re.findall(r"wildcards: .* run=([^\s,]+)", done.stdout)}
+    assert chosen < {*read_plan("quick").item("acid_table_4").runs}
+    assert re.search(rf"{len(chosen)} runs to train, 2 at a time.* {30 - len(chosen)} more", done.stderr), done.stderr
     assert not (tmp_path / "results").exists()

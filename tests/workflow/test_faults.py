@@ -26,7 +26,7 @@ from unlocked.papers.run import Run
 from unlocked.store import integrity, record
 from unlocked.tracking import logger
 from unlocked.training import runner
-from unlocked.workflow.rules import Setup
+from unlocked.workflow.setup import read_setup
 
 pytestmark = pytest.mark.faults
 
@@ -89,7 +89,7 @@ def test_a_second_process_waits_and_trains_nothing(
     output, errors = second.communicate(timeout=120)
     assert second.returncode == 0
     assert "0 of 1 runs trained, 1 already there" in output
-    assert len(lines_of(said, long_run.id, f"process {first.pid}", "waiting")) == 1
+    assert len(lines_of(said, long_run.id, "waiting")) == 1
     assert not errors
     assert first.wait(timeout=60) == 0
     assert record.load(integrity.folder_of(results, long_run)).summary["provenance"]["resumed"] == 0
@@ -328,11 +328,11 @@ def obstacle(kind: str, folder: Path) -> tuple[Path, str]:
 def test_a_folder_that_cannot_be_is_one_line(kind: str, which: str, tmp_path: Path) -> None:
     """The workflow refuses an impossible folder while it reads its settings, even if there is nothing to build."""
     place, said = obstacle(kind, tmp_path)
-    with pytest.raises(SystemExit) as caught:
-        Setup.read_or_exit({which: str(place)})
+    with pytest.raises(StorageError) as caught:
+        read_setup({which: str(place)})
     assert said in str(caught.value)
     assert "\n" not in str(caught.value)
-    Setup.read_or_exit({which: str(tmp_path / "new" / "folder")})
+    read_setup({which: str(tmp_path / "new" / "folder")})
 
 
 @pytest.mark.parametrize("kind", ["file", "link", "name"])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pickle
 import signal
 import subprocess
 import sys
@@ -16,7 +15,6 @@ import pytest
 
 from unlocked.planning.plan import Plan
 from unlocked.store import record
-from unlocked.workflow import fork_server
 from unlocked.workflow.fork_client import ADDRESS
 
 LITTLE = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=20"]
@@ -56,25 +54,6 @@ def job(start_command: Callable, tmp_path: Path) -> Job:
     return lambda *words: start_command(*words, *folders, *own)
 
 
-class Growing(dict):
-    """A dictionary that changes while it is pickled, so that the first three attempts fail."""
-
-    def __reduce__(self) -> tuple:
-        return dict, (), None, None, self.grown()
-
-    def grown(self) -> Iterator[tuple[int, int]]:
-        for key in dict(self):
-            if len(self) < 4:
-                self[len(self)] = 0
-                raise RuntimeError("dictionary changed size during iteration")
-            yield key, self[key]
-
-
-def test_a_plan_that_is_read_meanwhile_reaches_the_process() -> None:
-    """The plan can be pickled while another thread uses it, which adds cached values to its runs and items."""
-    assert pickle.loads(fork_server.pickle_plan(Growing({0: 0}))) == dict.fromkeys(range(4), 0)
-
-
 def test_jobs_are_forks_of_one_process(call: psutil.Process, job: Job, tmp_path: Path) -> None:
     """The preloaded process starts with the first job, survives failed jobs, and ends with the workflow.
 
@@ -86,12 +65,12 @@ def test_jobs_are_forks_of_one_process(call: psutil.Process, job: Job, tmp_path:
     assert (done.returncode, err) == (0, "")
     assert all(Path(line).is_file() for line in out.split())
     (warm,) = call.children()
-    failed = job("item", "acid_figure_1", "forward_gradient_taxonomy")
+    failed = job("item", "acid_figure_1", "acid_table_2")
     out, err = failed.communicate(timeout=600)
     assert failed.returncode == 2
     assert err.startswith("unlocked: acid_figure_1 was not drawn: 3 of its 3 runs have no record ")
     assert len(err.splitlines()) == 1
-    assert str(tmp_path / "figures/quick/forward_gradient/taxonomy.md") in out.split()
+    assert str(tmp_path / "figures/quick/acid/table_2.md") in out.split()
     assert call.children() == [warm]
     call.kill()
     warm.wait(timeout=20)

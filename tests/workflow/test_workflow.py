@@ -19,11 +19,10 @@ import yaml
 
 import flow
 from unlocked import cli
-from unlocked.papers import PAPERS
+from unlocked.errors import SettingError
 from unlocked.planning import config
-from unlocked.planning.plan import CLAIMS
 from unlocked.store import record
-from unlocked.workflow import rules
+from unlocked.workflow.setup import read_setup
 
 TINY = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
 TINY_CLAIMS = TINY + (
@@ -133,10 +132,23 @@ def test_it_is_a_module_of_another_workflow(rules: str, prefix: str, built: Path
     assert waiting(done) == {"summary", f"{prefix}acid_table_1", f"{prefix}acid_figure_1"}
 
 
-def test_editing_a_figure_redraws_that_figure(built: Path, snakemake: Snakemake) -> None:
-    place = built / "src/unlocked/papers/acid/items/figures.py"
-    with edited(place, "node_size=12", "node_size=13"):
-        assert waiting(snakemake(*TARGETS, "-n")) == {"acid_figure_6"}
+def test_editing_a_figure_redraws_and_trains_nothing(built: Path, snakemake: Snakemake) -> None:
+    with edited(built / "src/unlocked/items/style.py", "from __future__", "# edited\nfrom __future__"):
+        assert waiting(snakemake(*TARGETS, "-n")) == {*TARGETS}
+
+
+def test_the_manuals_rule_reads_records(built):
+    (rule,) = re.findall(r"(?s)```snakemake\n(.*?)```", (config.ROOT / "docs" / "design.md").read_text())
+    assert len(rule.splitlines()) <= 10
+    (built / "mine.smk").write_text(rule)
+    line = [sys.executable, "-m", "snakemake", "-c1", "-s", "mine.smk", "costs.csv", "--config", f"set={TINY}", *USUAL]
+    done = flow.finish(line, built, env=flow.environment(built))
+    assert done.returncode == 0, done.stderr
+    assert len(pd.read_csv(built / "costs.csv")) == len(read_setup({"set": TINY}).plan.item("acid_table_4").runs)
+
+
+def test_lint(snakemake):
+    snakemake("--lint")
 
 
 @pytest.mark.long
@@ -152,7 +164,7 @@ def test_an_edited_update_would_retrain_the_gossip_runs(built: Path, snakemake: 
     """After an edit of `momentum.py` a dry run lists runs of figure 1 for training, and none for figure 6."""
     before = {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")}
     with edited(built / "src/unlocked/gossip/momentum.py", *AVERAGING):
-        assert waiting(snakemake("acid_figure_1", "-n")) == {"train", "acid_figure_1"}
+        assert waiting(snakemake("acid_figure_1", "-n")) == {"advance", "acid_figure_1"}
         assert waiting(snakemake("acid_figure_6", "-n")) <= {"acid_figure_6"}
     assert {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")} == before
 
@@ -163,11 +175,11 @@ def test_a_lost_record_is_trained_again(built: Path, snakemake: Snakemake) -> No
     harmed = [next(path for path in runs.glob(like) if path.is_dir()) for like in ("acid-ring-*", "baseline-ring-*")]
     others = {p: p.stat().st_mtime for p in runs.glob("*/summary.json") if p.parent not in harmed}
     shutil.rmtree(harmed[0])
-    (built / "paper_figures/quick/acid/figure_1.pdf").unlink()
     (harmed[1] / "history.parquet").write_bytes(b"")
     snakemake(*TARGETS)
     assert [record.load(folder).summary["status"] for folder in harmed] == ["completed"] * 2
     assert {p: p.stat().st_mtime for p in others} == others
+    assert waiting(snakemake(*TARGETS, "-n")) == set()
 
 
 @pytest.fixture
@@ -183,18 +195,16 @@ def test_a_run_is_a_file_as_any_other(built: Path, snakemake: Snakemake, run_fil
     snakemake(run_file, "--forcerun", run_file)
     assert (built / run_file).read_bytes() != before
     assert json.loads((built / run_file).read_bytes())["metrics"] == json.loads(before)["metrics"]
-    said = snakemake(run_file.replace("acid-ring", "acid-rong"), "-n", fails=True).stdout
-    assert "SettingError: run = 'acid-rong" in said
+    said = snakemake(run_file.replace("acid-ring", "acid-rong"), "-n", fails=True).stderr
+    assert "unlocked: run = 'acid-rong" in said
 
 
 @pytest.mark.long
-def test_a_run_can_be_listed_and_touched(built: Path, snakemake: Snakemake, run_file: str) -> None:
+def test_a_run_can_be_listed_and_kept(built: Path, snakemake: Snakemake, run_file: str) -> None:
     assert waiting(snakemake(run_file, "-n")) == set()
     assert f"{run_file}\t" in snakemake("acid_figure_1", "--summary").stdout
     with edited(built / "src/unlocked/gossip/momentum.py", *AVERAGING):
-        assert waiting(snakemake(run_file, "-n")) == {"train"}
-        snakemake(run_file, "--touch")
-        assert waiting(snakemake(run_file, "-n")) == set()
+        assert waiting(snakemake("acid_figure_1", "-n", settings=(*USUAL, "reuse=same_config"))) == {"acid_figure_1"}
 
 
 def test_records_are_taken_as_they_are(built: Path, snakemake: Snakemake) -> None:
@@ -259,7 +269,7 @@ def test_claims_are_judged(project: Path, snakemake: Snakemake) -> None:
 def test_bad_settings_are_one_line(snakemake: Snakemake) -> None:
     """An invalid setting ends the workflow before it starts, and one line says what is wrong."""
     done = snakemake("-n", settings=("scale=huge",), fails=True)
-    lines = [line for line in done.stderr.splitlines() if not line.startswith("Using workflow specific profile")]
+    lines = [line for line in done.stderr.splitlines() if not line.startswith("Using ")]
     assert len(lines) == 1
     assert lines[0].startswith("unlocked: scale = 'huge'")
 
@@ -281,8 +291,8 @@ def test_bad_settings_are_one_line(snakemake: Snakemake) -> None:
 )
 def test_settings_that_cannot_work_are_refused(values: dict[str, object], words: list[str]) -> None:
     """The one-line error has the setting, its value and what is allowed."""
-    with pytest.raises(SystemExit) as caught:
-        rules.Setup.read_or_exit(values)
+    with pytest.raises(SettingError) as caught:
+        read_setup(values)
     assert "\n" not in str(caught.value)
     assert all(word in str(caught.value) for word in words), str(caught.value)
 
@@ -293,31 +303,12 @@ def test_options_round_trip() -> None:
     Snakemake passes `true` on as text, which is converted.
     """
     values = {"set": "seeds=[3] acid.workers=[4,8]", "threads": 2, "channels_last": "true", "wandb_upload": "true"}
-    setup = rules.Setup.read_or_exit(values)
-    assert setup.wandb_upload is True
-    again = cli.read_plan(cli.parser().parse_args(["train", *shlex.split(setup.options())]))
-    assert "--runtime" not in setup.options(runtime=False)
+    setup = read_setup(values)
+    assert setup.settings.wandb_upload is True
+    again = cli.read_plan(cli.parser().parse_args(["train", *shlex.split(setup.format_options())]))
     assert list(again.runs) == list(setup.plan.runs)
     assert {run.runtime.threads for run in again.runs.values()} == {2}
     assert {getattr(run.runtime, "channels_last", None) for run in again.runs.values()} == {None, True}
-
-
-def test_every_item_has_its_files() -> None:
-    setup = rules.Setup.read_or_exit({"set": "seeds=[0]", "device": "cpu"})
-    files = rules.files_of_items(setup)
-    assert len(files) == len(set(files)) == sum(len(item.suffixes) for item in setup.plan.items.values())
-    for group in (*PAPERS, CLAIMS):
-        assert rules.files_of_items(setup, group) == [f for f in files if f"/{group}/" in f]
-
-
-def test_runs_of_processes() -> None:
-    """The pattern for runs with one process per worker matches exactly these runs."""
-    setup = rules.Setup.read_or_exit({"set": "seeds=[0]"})
-    pattern = rules.runs_of_processes(setup)
-    tasks = {name: rules.resources_of(run).tasks for name, run in setup.plan.runs.items()}
-    assert (
-        {name for name in tasks if re.fullmatch(pattern, name)} == {name for name in tasks if tasks[name] > 1} != set()
-    )
 
 
 def test_versions_are_pinned() -> None:

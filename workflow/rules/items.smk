@@ -1,30 +1,31 @@
-"""Tables and figures, which depend only on run records. Each has its own rule, so that it can be built by its name."""
+"""Tables and figures. Each has its own rule, so that it can be built by its name."""
 
-PENDING = ["--pending"] if call.choice.pauses else []
-
-for item in plan.items.values():
+for item in PLAN.items.values():
 
     rule:
         name:
             item.name
         input:
-            call.needs_of_item(item, flow.files_of(setup, item).values()),
+            records=partial(list_records, item),
+            packs=partial(list_item_packs, item),
+            code=get_drawing_module(item),
         output:
-            **flow.outputs(setup, item, report),
+            **declare_files(item),
         log:
-            str(setup.results / plan.scale.name / item.paper / "logs" / f"{item.id}.log"),
+            f"{RESULTS}/{SCALE}/{item.paper}/logs/{item.id}.log",
         benchmark:
-            str(setup.results / plan.scale.name / item.paper / "benchmarks" / f"{item.id}.tsv")
-        priority: call.prioritise(item.name)
+            f"{RESULTS}/{SCALE}/{item.paper}/benchmarks/{item.id}.tsv"
+        priority: 10**6  # each is drawn as soon as its runs are there
         localrule: True
         conda:
             "../../environment.yml"
         params:
-            title=flow.as_parameter(item.title),
-            caption=flow.as_parameter(plan.caption(item)),
             item=item.name,
-            options=flow.as_parameter(setup.options("--figures", setup.figures, *PENDING, runtime=False)),
-            code=flow.code_parameter(item),
-            settings=flow.settings_digest(setup, item),
+            scale=SCALE,
+            title=verbatim(item.title),
+            caption=verbatim(PLAN.caption(item)),
+            sources=lambda w, item=item: SETUP.digest_item(item, WAITING),
+            options=lambda w, output: f"{OPTIONS} --pending" if SETUP.pauses else OPTIONS,
+            list_cells=partial(format_cells, item),
         shell:
-            "python -m unlocked item {params.item} {params.options} > {log:q} 2>&1"
+            "python -m unlocked item {params.item} {params.options} > {log:q} 2>&1\n" "{params.list_cells} 2>> {log:q}"

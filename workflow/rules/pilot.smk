@@ -7,16 +7,16 @@ Run it again as long as it reports that some choices are not settled.
 rule pilot:
     """Train the runs of the sweep, and write the chosen learning rates to a file that the scale reads."""
     input:
-        lambda w: call.summaries(plan.runs_of_pilot),
+        lambda w: list_goals(PLAN.runs_of_pilot),
     output:
         # The file of learning rates is no output: Snakemake would remove it before the job, which has to read it.
-        touch(str(setup.results / plan.scale.name / "pilot.done")),
+        touch(f"{CALL_FOLDER}/pilot.done"),
     log:
-        str(setup.results / plan.scale.name / "logs" / "pilot.log"),
+        f"{RESULTS}/{SCALE}/logs/pilot.log",
     localrule: True
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_parameter(setup.options("--figures", setup.figures)),
+        options=verbatim(OPTIONS),
     shell:
         "python -m unlocked pilot {params.options} 2>&1 | tee {log:q}"

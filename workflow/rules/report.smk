@@ -7,25 +7,24 @@ REPORT_FILES = [
     *sorted(path for package in ("analysis", "report", "tracking") for path in (paths.PACKAGE / package).glob("*.py")),
     *(PAGE / name for name in ("page.html.j2", "page.css", "page.js")),
 ]
-IS_MANUAL = plan.scale.name == "photographs" and not plan.overrides and setup.figures.resolve() == paths.FIGURES
-GALLERY = setup.figures.parent / "docs" if IS_MANUAL else setup.figures / plan.scale.name
+IS_MANUAL = SCALE == "photographs" and not PLAN.overrides and SETUP.figures.resolve() == paths.FIGURES
+GALLERY = SETUP.figures.parent / "docs" if IS_MANUAL else SETUP.figures / SCALE
 
 
 rule runs:
     """Write the table of all runs: main results, cost, code and data versions, and a digest of each history."""
     input:
-        flow.files_of_items(setup),
-        lambda w: call.list_chosen(),
+        lambda w: list_outputs("all"),
         code=paths.PACKAGE / "report" / "runs_table.py",
     output:
-        update(table_of_runs),  # it keeps the shipped runs, so Snakemake must not delete it first
+        update(f"{SETUP.figures}/{SCALE}/runs.csv"),  # it keeps the shipped runs, so Snakemake must not delete it first
     log:
-        str(setup.results / plan.scale.name / "logs" / "runs.log"),
+        f"{RESULTS}/{SCALE}/logs/runs.log",
     localrule: True
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_parameter(setup.options("--figures", setup.figures)),
+        options=verbatim(OPTIONS),
     shell:
         "python -m unlocked runs {params.options} --out {output:q} > {log:q} 2>&1"
 
@@ -36,14 +35,14 @@ rule report:
         rules.all.input,
         code=REPORT_FILES,
     output:
-        str(setup.results / plan.scale.name / "report.html"),
+        f"{RESULTS}/{SCALE}/report.html",
     log:
-        str(setup.results / plan.scale.name / "logs" / "report.log"),
+        f"{RESULTS}/{SCALE}/logs/report.log",
     localrule: True
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_parameter(setup.options("--figures", setup.figures)),
+        options=verbatim(OPTIONS),
     shell:
         "python -m unlocked report {params.options} --out {output:q} > {log:q} 2>&1"
 
@@ -56,12 +55,12 @@ rule gallery:
     output:
         str(GALLERY / "gallery.md"),
     log:
-        str(setup.results / plan.scale.name / "logs" / "gallery.log"),
+        f"{RESULTS}/{SCALE}/logs/gallery.log",
     localrule: True
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_parameter(setup.options("--figures", setup.figures)),
+        options=verbatim(OPTIONS),
     shell:
         "python -m unlocked report --gallery {params.options} --out {output:q} > {log:q} 2>&1"
 
@@ -72,16 +71,16 @@ rule wandb_report:
         rules.all.input,
         code=REPORT_FILES,
     output:
-        expand(str(setup.results / plan.scale.name / "wandb_report_{paper}.json"), paper=flow.PAPERS),
+        expand(f"{RESULTS}/{SCALE}/wandb_report_{{paper}}.json", paper=PAPERS),
     log:
-        str(setup.results / plan.scale.name / "logs" / "wandb_report.log"),
+        f"{RESULTS}/{SCALE}/logs/wandb_report.log",
     localrule: True
     conda:
         "../../environment.yml"
     params:
-        options=flow.as_parameter(setup.options("--figures", setup.figures)),
-        upload="--upload" if setup.wandb_upload else "",
-        asked_at=flow.STARTED if setup.wandb_upload else 0,  # only the server knows whether an upload is still to do
+        options=verbatim(OPTIONS),
+        upload="--upload" if SETUP.settings.wandb_upload else "",
+        asked_at=STARTED if SETUP.settings.wandb_upload else 0,  # only the server knows whether an upload is still to do
     shell:
         "python -m unlocked report --wandb {params.upload} {params.options} 2>&1 | tee {log:q}"
 
@@ -91,16 +90,16 @@ rule snakemake_report:
     input:
         rules.all.input,
     output:
-        str(setup.results / plan.scale.name / "snakemake_report.html"),
+        f"{RESULTS}/{SCALE}/snakemake_report.html",
     log:
-        str(setup.results / plan.scale.name / "logs" / "snakemake_report.log"),
+        f"{RESULTS}/{SCALE}/logs/snakemake_report.log",
     localrule: True
     conda:
         "../../environment.yml"
     params:
         snakefile=workflow.main_snakefile,
         style=str(PAGE / "style.css"),
-        settings=flow.as_parameter([f"{key}={json.dumps(value)}" for key, value in config.items()]),
+        settings=verbatim([f"{key}={json.dumps(value)}" for key, value in config.items()]),
     shell:
         "python -m snakemake all --snakefile {params.snakefile:q} --report {output:q} --nolock "
         "--report-stylesheet {params.style:q} --config {params.settings:q} > {log:q} 2>&1"

@@ -1,11 +1,13 @@
 """Selects cells and curves of the papers by what they are: `forward_gradient_table_8 model.width=0.5 guess=local`.
 
 A word names a table, a figure or a paper, or gives a setting of the paper's experiment; commas separate alternatives.
-`published` selects by the printed value, and `seed` says which runs of the cells are meant.
+`published` selects by the printed value, and `seed` says which runs of the cells are meant. A semicolon starts another
+selection.
 """
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -25,6 +27,12 @@ class Selected:
     item: Item
     cell: TableCell
     runs: tuple[str, ...]
+    seeds: tuple[int, ...] = ()  # if the selection names them
+
+    @property
+    def selection(self) -> str:
+        """The `words`, with the seeds that were asked for."""
+        return _format_words([self.words], {"seed": self.seeds} if self.seeds else {})
 
     @property
     def words(self) -> str:
@@ -42,6 +50,8 @@ def select_cells(plan: Planned, text: str, any_seed: bool = False) -> list[Selec
     Unless it gives seeds, a cell has the runs that the scale gives it, or one if the scale leaves it out; with
     `any_seed`, it has one for each of the scale's seeds. Raises `SettingError` if nothing is selected.
     """
+    if ";" in text:
+        return _join_selections(select_cells(plan, part, any_seed) for part in text.split(";") if part.strip())
     names, wanted = parse_words(text)
     seeds = wanted.pop("seed", None)
     found = _filter_cells(_list_candidates(plan, names), names, wanted)
@@ -52,7 +62,21 @@ def select_cells(plan: Planned, text: str, any_seed: bool = False) -> list[Selec
         if seed not in (known := sorted({*seed_of.values()})):
             more = "" if seed in plan.scale.seeds else "; the scale's setting `seeds` adds others"
             raise SettingError("seed", seed, f"these cells have the seeds {known}{more}")
-    return [Selected(i, cell, tuple(name for name in cell.possible if seed_of[name] in seeds)) for i, cell in found]
+    return [
+        Selected(item, cell, tuple(name for name in cell.possible if seed_of[name] in seeds), tuple(seeds))
+        for item, cell in found
+    ]
+
+
+def _join_selections(selections: Iterable[list[Selected]]) -> list[Selected]:
+    """Return each cell once, with the runs of all selections that have it."""
+    joined: dict[str, Selected] = {}
+    for one in itertools.chain(*selections):
+        before = joined.get(one.words, one)
+        runs = tuple(name for name in one.cell.possible if name in (*before.runs, *one.runs))
+        seeds = tuple(sorted({*before.seeds, *one.seeds})) if before.seeds and one.seeds else ()
+        joined[one.words] = Selected(one.item, one.cell, runs, seeds)
+    return list(joined.values())
 
 
 def note_unmatched(text: str, cells: Iterable[Selected]) -> list[str]:
@@ -65,7 +89,7 @@ def parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
     """Return the names in a selection, and the alternatives for each of its settings."""
     names: list[str] = []
     wanted: dict[str, list[Any]] = {}
-    for word in re.sub(r"\s*([=,])\s*", r"\1", re.sub(r"""[\[\]"']""", "", text)).split():
+    for word in re.sub(r"\s*([=,])\s*", r"\1", re.sub(r"""[\[\]"']""", "", text)).replace(";", " ").split():
         key, is_setting, values = word.partition("=")
         if is_setting:
             parsed = [None if value == "null" else parse_setting(value) for value in values.lower().split(",")]

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import functools
+import json
+import zipfile
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -46,6 +48,12 @@ def list_packs(table: Path) -> list[Path]:
     """Return the files with the records of a table's runs, in the order in which they were added."""
     paths = (table.with_suffix(".zip"), *sorted(table.parent.glob(f"{table.stem}-[0-9][0-9][0-9].zip")))
     return list(filter(Path.is_file, paths))
+
+
+def read_packed_ids(pack: Path) -> set[str]:
+    """Return the ids of the runs in a pack, without reading their histories."""
+    with zipfile.ZipFile(pack) as archive:
+        return {json.loads(line)["summary"]["run_id"] for line in archive.read("runs.jsonl").splitlines()[1:]}
 
 
 def is_shipped(figures: Path, scale: Scale) -> bool:

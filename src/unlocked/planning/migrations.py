@@ -51,6 +51,7 @@ RENUMBERED = {
     "acid": ("figure_1", "figure_3", "figure_4", "figure_5", "figure_6", "table_1", "table_2", "table_3", "table_6")
 }
 FORMER = "former_"
+OF_NO_ITEM = ("headline", "label_checked")  # former settings of items
 REMOVED_ITEMS = {
     "acid": (
         *("doubled_rate", "graphs", "complete_graph", "ring_curves", "larger_setting", "time_scales"),
@@ -231,6 +232,10 @@ def upgrade_scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any
         if isinstance(items := scale[key].get("items"), Mapping):
             scale[key]["items"] = {name: items[name] for name in items if not is_removed_item(key, name)}
             unused += [f"items.{name}" for name in items if is_removed_item(key, name)]
+            for name, changes in scale[key]["items"].items():
+                if isinstance(changes, Mapping):
+                    scale[key]["items"][name] = {field: changes[field] for field in changes if field not in OF_NO_ITEM}
+                    unused += [f"items.{name}.{field}" for field in changes if field in OF_NO_ITEM]
         idle += [f"{key}.{name}" for name in unused]
     return scale, idle
 

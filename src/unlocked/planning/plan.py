@@ -24,7 +24,7 @@ from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import _shipped, captions, config, lr_sweep, published
+from unlocked.planning import _shipped, captions, config, lr_sweep, migrations, published
 from unlocked.planning._additions import plan_additions
 from unlocked.planning._item import Item as Item
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
@@ -92,6 +92,9 @@ class Plan:
         for paper in PAPERS:
             self._check_thinning(paper, entries[paper])
         known = [f"{group}_{key}" for group, own in entries.items() for key in own]
+        only = None if only is None else list(only)
+        for name in only or ():
+            migrations.refuse_removed_item(name)
         wanted = known if only is None else [choose("item", name, known) for name in only]
         resolved = config.resolver(self.scale)
         for group, own in entries.items():
@@ -337,6 +340,8 @@ class Plan:
         added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
         runs = {name: self.possible_runs[name] for name in added}
         more_seeds = () if claim.seeds else head.more_seeds
+        if claim.main and not more_seeds:  # so that a budget gets its verdict from the first three
+            more_seeds = (claim.seeds or head.seeds_of_claims)[3:]
         return Claim(key, claim, parts, runs, more_seeds, published.read_cells(claim.paper), head.seeds)
 
     def _part(self, name: str, entry: Mapping[str, Any]) -> Part:
@@ -361,6 +366,7 @@ class Plan:
 
     def item(self, name: str) -> Item:
         """Return the item with this name, e.g. `acid_figure_5`."""
+        migrations.refuse_removed_item(name)
         return self.items[choose("item", name, self.items)]
 
     @functools.cached_property

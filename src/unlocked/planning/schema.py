@@ -57,7 +57,6 @@ class ItemConfig(Settings):
     title: str = setting("", "what it shows")
     caption: str = setting("", "text below it")
     label: str | None = setting(None, 'its number in the paper, e.g. "Figure 5"')
-    label_checked: bool = setting(True, "has no effect: all numbers are the papers' own")
     paper_setting: str = setting("", "data, network and length of the paper's own experiments, for the caption")
     build: str = setting("", "dotted path of the function that creates it: (context) -> Figure | Table")
     note: str = setting("", "what is different at a scale, e.g. which part of the grid is left out")
@@ -74,7 +73,6 @@ class ItemConfig(Settings):
     )
     view: tuple[str, ...] = setting((), "metrics in a saved W&B view of its runs")
     on_request: bool = setting(False, "whether it is built only if it is named as a target")
-    headline: tuple[dict[str, Any], ...] = setting((), "settings of the cells that `hours` trains first")
     over_time: bool = setting(False, "whether it is a figure of curves over the training, which draws unfinished runs")
 
     def check(self) -> None:
@@ -146,6 +144,7 @@ class ClaimConfig(Settings):
     )
     claim: str = setting("", "the claim in one sentence")
     source: str = setting("", "where the paper makes the claim")
+    main: bool = setting(False, "whether it is a main claim of its paper, whose runs are trained first")
     conditions: str = setting("", "conditions under which it is tested here")
     settings: tuple[str, ...] = setting((), "settings of the runs that are printed with the conditions")
     needs: tuple[Need, ...] = setting((), "runs, each repeated with the scale's seeds")

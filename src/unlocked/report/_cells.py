@@ -19,7 +19,7 @@ from unlocked.items.context import Context, data_titles
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, Row
 from unlocked.planning import captions
-from unlocked.planning._selection import Selected, note_unmatched, parse_words, select_cells
+from unlocked.planning._selection import Selected, note_unmatched, select_cells
 from unlocked.planning._shipped import OWN
 from unlocked.planning.plan import Item
 from unlocked.report import build
@@ -36,7 +36,6 @@ def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
         say(note)
     catalogue = sources.catalogue
     measure = functools.cache(lambda name: _measure_item(plan.items[name], sources))
-    seeds = ",".join(map(str, parse_words(selection)[1].get("seed", ())))
     rows = []
     for one in cells:
         frames, values = measure(one.item.name)
@@ -51,7 +50,7 @@ def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
                 "missing": missing,
                 "shipped": is_shipped,
                 "seconds": {name: round(catalogue.estimate_seconds(name), 1) for name in one.runs},
-                "command": format_command(sources, one.words + f" seed={seeds}" * bool(seeds), is_shipped),
+                "command": format_command(sources, one.selection, is_shipped),
             }
         )
     return rows

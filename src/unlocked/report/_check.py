@@ -12,6 +12,7 @@ import pandas as pd
 
 from unlocked.papers.forward_gradient import _curves, _distances
 from unlocked.papers.forward_gradient._distances import AGREES, DIFFERS, NOT_JUDGED, TOLERANCE
+from unlocked.papers.forward_gradient.plotted import FIGURES, has_papers_size
 from unlocked.papers.run import Run
 from unlocked.planning import _shipped
 from unlocked.report.sources import read_runs
@@ -21,14 +22,13 @@ from unlocked.store.checkpoints import BESIDE
 from unlocked.store.record import Record, to_frames
 from unlocked.vision.networks import NETWORKS
 
-FIGURES = tuple(f"forward_gradient_figure_{number}" for number in (3, 4, 5, 6, 8, 9))  # those over the training
 POOLED = "resnet18_8"  # seeds of the other net were added because of a miss, and must not widen the tolerance
 
 
 def is_published(run: Run, items: Iterable[str]) -> bool:
     """Return whether the paper plots a run's curves, given the items that read it."""
     settings = flatten(run.identity())
-    is_plotted = any(name in FIGURES for name in items) and _curves.has_papers_size(settings)
+    is_plotted = any(name in FIGURES for name in items) and has_papers_size(settings)
     return is_plotted and not _curves.select_published(settings).empty
 
 

@@ -12,6 +12,7 @@ from unlocked.items import output
 from unlocked.items.table import NONE
 from unlocked.papers.forward_gradient import _curves, _distances
 from unlocked.papers.forward_gradient.items._first_steps import draw_first_steps, list_points, name_method
+from unlocked.papers.forward_gradient.plotted import FIGURES
 from unlocked.planning._selection import parse_words, select_cells
 from unlocked.report import _check
 from unlocked.report.markdown import format_table
@@ -26,7 +27,7 @@ _HEADER = ["quantity", "points", "up to step", "distance to the paper", "between
 def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
     """Return the selected runs with published curves, by a title. A checkpoint here goes before a shipped run."""
     plan = sources.plan
-    words = selection if parse_words(selection)[0] else " ".join([*_check.FIGURES, selection])
+    words = selection if parse_words(selection)[0] else " ".join([*FIGURES, selection])
     names = dict.fromkeys(name for cell in select_cells(plan, words, any_seed=True) for name in cell.runs)
     known = filter(sources.catalogue.known.__contains__, names)
     plotted = [name for name in known if _check.is_published(plan.possible_runs[name], plan.items_of(name))]

@@ -1,7 +1,7 @@
 """A preloaded process from which workflow jobs are forked, so that not every job has to import torch.
 
 A new process takes as long to start as many runs take to train, or figures to draw. So the workflow opens a socket, and
-the first job that connects (or `wake`) starts a process that loads torch, the plan and the data sets. Each job sends it
+the first job that connects starts a process that loads torch, the plan and the data sets. Each job sends it
 a command, passes on its output streams, and waits for the exit code (`workflow.fork_client`). The process ends with the
 workflow. If it cannot be reached, or the fork is killed, the job runs its command itself, as it does outside a
 workflow.
@@ -35,15 +35,8 @@ Command = Callable[[list[str]], int]  # runs a command, given its arguments, and
 
 
 def listen(plan: Plan) -> None:
-    """Open the socket through which jobs reach the preloaded process for this plan.
-
-    Inside a Slurm job, Snakemake starts itself again for every run. Only the first of these calls opens a socket, and
-    its process serves them all.
-    """
-    name = f"unlocked-{os.environ.get('SLURM_JOB_ID', '')}-"
-    if not hasattr(os, "fork") or ("SLURM_JOB_ID" in os.environ and name in os.environ.get(ADDRESS, "")):
-        return
-    folder = tempfile.TemporaryDirectory(prefix=name)  # accessible only to this user
+    """Open the socket through which jobs reach the preloaded process for this plan."""
+    folder = tempfile.TemporaryDirectory(prefix="unlocked-")  # accessible only to this user
     atexit.register(folder.cleanup)
     listener = socket.socket(socket.AF_UNIX)
     path = f"{folder.name}/jobs"
@@ -51,23 +44,16 @@ def listen(plan: Plan) -> None:
         listener.bind(path)
         listener.listen(1000)
         os.environ[ADDRESS] = f"{sys.prefix}{os.pathsep}{path}"
-        threading.Thread(target=start, args=(listener, plan), daemon=True, name="warm").start()
+        threading.Thread(target=start, args=(listener, pickle.dumps(plan)), daemon=True, name="warm").start()
 
 
-def wake() -> None:
-    """Start the preloaded process before the first job."""
-    with suppress(OSError), socket.socket(socket.AF_UNIX) as line:
-        line.connect(os.environ.get(ADDRESS, "").rpartition(os.pathsep)[2])
-
-
-def start(listener: socket.socket, plan: Plan) -> None:
+def start(listener: socket.socket, pickled_plan: bytes) -> None:
     """Start the preloaded process at the first connection.
 
     It ends when its standard input is closed, which happens however the workflow ends.
     """
     with listener:  # closed here, so that waiting jobs notice if the process dies
         select.select([listener], [], [])
-        content = pickle_plan(plan)
         number = listener.fileno()
         own = os.environ | {"OMP_NUM_THREADS": "1", ADDRESS: ""}  # a process with threads cannot fork safely
         line = [sys.executable, "-m", "unlocked", "item", "all", "--serve", str(number)]
@@ -75,19 +61,8 @@ def start(listener: socket.socket, plan: Plan) -> None:
         process = subprocess.Popen(line, stdin=subprocess.PIPE, env=own, pass_fds=[number], start_new_session=True)
     atexit.register(process.communicate)
     with suppress(OSError, ValueError):  # the workflow may have ended
-        process.stdin.write(content)  # type: ignore[union-attr]
+        process.stdin.write(pickled_plan)  # type: ignore[union-attr]
         process.stdin.flush()  # type: ignore[union-attr]
-
-
-def pickle_plan(plan: Plan) -> bytes:
-    """Pickle the plan.
-
-    The plan caches what it computes, so Snakemake's own thread may change it meanwhile. Then pickling is tried again.
-    """
-    for _ in range(100):
-        with suppress(RuntimeError):  # a dictionary changed its size while it was pickled
-            return pickle.dumps(plan)
-    return pickle.dumps(plan)
 
 
 def serve(number: int, act: Command) -> int:
@@ -101,7 +76,6 @@ def serve(number: int, act: Command) -> int:
         return 0
     allocator.keep_freed_memory()  # for the forks, which inherit it
     revision.loaded_sources()
-    importlib.import_module("unlocked.training.runner")  # imports torch while Snakemake is still planning
     (learned, teach) = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
     forks = set[int]()
     with socket.socket(fileno=number) as listener:
@@ -121,14 +95,13 @@ def serve(number: int, act: Command) -> int:
 def fork(listener: socket.socket, act: Command, teach: socket.socket) -> set[int]:
     """Accept a connection and fork for its job. Returns the process id of the fork.
 
-    The result is empty if there is no fork: `wake` connects without a command, and after an edit of the code, jobs run
-    their commands themselves.
+    The result is empty after an edit of the code, when jobs run their commands themselves.
     """
     line, _ = listener.accept()
     text, outputs, *_ = socket.recv_fds(line, MESSAGE, 2)
     words = text.decode().split("\0")
     forks = set[int]()
-    if text and revision.hash_sources() != revision.loaded_sources():  # the job works alone, with the new code
+    if revision.hash_sources() != revision.loaded_sources():  # the job works alone, with the new code
         line.sendall(RUN_ALONE)
     elif text:
         with suppress(Exception, SystemExit):  # the fork will fail the same way and report it
@@ -152,7 +125,7 @@ def prepare(words: list[str]) -> None:
     if words[0] == "item":
         build.preload()
     if words[0] == "train":
-        runner.preload(PRELOADED[0].runs[words[words.index("--runs") + 1]])
+        runner.preload(PRELOADED[0].possible_runs[words[words.index("--runs") + 1]])
 
 
 def run_job(line: socket.socket, outputs: Sequence[int], act: Callable[[], int], teach: socket.socket) -> None:

@@ -10,7 +10,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning.config import ROOT, OwnMethods, ScaleHead, first_line
 from unlocked.settings import Spec, names, specs
-from unlocked.workflow.rules import WorkflowSettings
+from unlocked.workflow.setup import WorkflowSettings
 
 PAGE = ROOT / "docs" / "settings.md"
 TYPES = {int: "integer", float: "number", bool: "boolean", str: "string", dict: "object"}

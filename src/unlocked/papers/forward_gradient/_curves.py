@@ -18,13 +18,6 @@ EPOCH = 390  # steps
 WINDOW = 50 * ROW  # steps in a plotted mean
 SHORT_WINDOW = 20 * ROW  # for the cosines in the activities, and the epochs of all cosines
 METHOD = ["model.name", "target", "guess", "distribution", "auxiliary", "space"]
-SIZE = {  # the settings without which a run does not belong on the paper's axes
-    "data.name": "cifar10",
-    "data.size": None,
-    "data.train_limit": None,
-    "model.width": 1,
-    "optim.batch_size": 128,
-}
 QUANTITIES = {
     "train_loss": "training loss",
     "test_loss": "test loss",
@@ -46,10 +39,6 @@ def read_published() -> pd.DataFrame:
 
 def _is_equal(value: Any, wanted: Any) -> bool:
     return bool(pd.isna(value) if pd.isna(wanted) else value == wanted)
-
-
-def has_papers_size(settings: Mapping[str, Any]) -> bool:
-    return all(_is_equal(settings.get(name), wanted) for name, wanted in SIZE.items())
 
 
 def select_published(settings: Mapping[str, Any]) -> pd.DataFrame:

@@ -17,7 +17,7 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.table import Row
-from unlocked.papers.forward_gradient import _curves
+from unlocked.papers.forward_gradient import _curves, plotted
 from unlocked.papers.forward_gradient.items import _overlay
 from unlocked.papers.forward_gradient.items.tables import SPACES, by_method
 from unlocked.vision.networks import NETWORKS
@@ -28,7 +28,7 @@ AUXILIARY_COLOURS = {"cnn": style.BLUE, "mlp": style.ORANGE, "linear": style.GRE
 
 
 def _has_papers_size(context: Context) -> bool:
-    return all(map(_curves.has_papers_size, context.frames.runs.to_dict("records")))
+    return all(map(plotted.has_papers_size, context.frames.runs.to_dict("records")))
 
 
 def _select_published(context: Context) -> pd.DataFrame:

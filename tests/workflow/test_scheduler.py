@@ -8,10 +8,10 @@ from types import SimpleNamespace
 from snakemake.scheduling.job_scheduler import JobScheduler
 
 import flow
-from unlocked.workflow import snakemake_patches
+from unlocked.workflow import scheduler
 
 SNAKEFILE = """
-from unlocked.workflow import snakemake_patches
+from unlocked.workflow import scheduler
 
 rule all:
     input: expand("{k}.done", k=range(5))
@@ -20,7 +20,7 @@ rule one:
     output: touch("{k}.done")
 
 onstart:
-    snakemake_patches.allow_one_timer(workflow.scheduler)
+    scheduler.allow_one_timer(workflow.scheduler)
 """
 
 
@@ -33,7 +33,7 @@ def test_passes_share_a_timer(monkeypatch):
     monkeypatch.setattr(threading, "Timer", make_timer)
     own = JobScheduler.__new__(JobScheduler)
     own._open_jobs = threading.Semaphore(0)
-    snakemake_patches.allow_one_timer(own)
+    scheduler.allow_one_timer(own)
     for _ in range(100):
         own._schedule_reevalutation(1)
     assert len(timers) == 1
@@ -41,16 +41,6 @@ def test_passes_share_a_timer(monkeypatch):
     assert [own._open_jobs.acquire(blocking=False) for _ in range(2)] == [True, False]
     own._schedule_reevalutation(1)
     assert len(timers) == 1
-
-
-def test_a_signal_during_a_pass_does_not_hang():
-    own = JobScheduler.__new__(JobScheduler)
-    own._open_jobs = threading.Semaphore(0)
-    own._lock = threading.Lock()
-    snakemake_patches.allow_signals(own)
-    with own._lock:
-        own.exit_gracefully()
-    assert own._user_kill == "graceful"
 
 
 def test_a_workflow_at_its_limit_goes_on(tmp_path):
@@ -74,11 +64,3 @@ def test_a_workflow_at_its_limit_goes_on(tmp_path):
         "Execute 2 jobs...",
     }
     assert len(list(tmp_path.glob("*.done"))) == 5
-
-
-def test_the_sample_of_jobs_has_the_highest_priorities():
-    own = JobScheduler.__new__(JobScheduler)
-    own.subsample = 3
-    own.workflow = SimpleNamespace(dag=SimpleNamespace(ready_jobs=[SimpleNamespace(priority=k) for k in range(500)]))
-    snakemake_patches.sample_by_priority(own)
-    assert [job.priority for job in own.open_jobs] == [499, 498, 497]

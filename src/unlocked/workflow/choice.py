@@ -1,0 +1,300 @@
+"""The function from settings and targets to the runs that a call trains and the items that it draws. It only reads."""
+
+from __future__ import annotations
+
+import functools
+import heapq
+import math
+import os
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from unlocked import revision
+from unlocked._utils.units import human_time, join_words, plural
+from unlocked.errors import SettingError
+from unlocked.items.cell import matches
+from unlocked.papers import PAPERS
+from unlocked.papers.forward_gradient import plotted
+from unlocked.planning import _shipped
+from unlocked.planning._selection import Selected, note_unmatched, select_cells
+from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
+from unlocked.settings import flatten
+from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
+from unlocked.store.checkpoints import explain_unused
+from unlocked.vision import data
+from unlocked.workflow.setup import Setup
+
+GROUPS = ("papers", *PAPERS, CLAIMS)
+OF_EVERYTHING = ("all", "runs", "report", "gallery", "wandb_report", "snakemake_report")  # targets
+BEGUN, MAIN_CLAIMS, CELLS, OTHERS = range(4)  # the order in which runs are trained
+LONG = 300.0  # estimated seconds from which a run is worth more than one thread
+MOST_THREADS = 16
+
+
+@dataclass(frozen=True)
+class Choice:
+    """What a call trains and draws."""
+
+    runs: Mapping[str, float]  # the seconds that each is expected to take, in the order of training
+    items: Sequence[str]  # those of the targets that can be drawn afterwards
+    cells: Sequence[Selected] = ()  # what `cells` selects
+    threads: int = 1  # of long runs, which share the cores that would be idle
+    notes: Sequence[str] = ()  # lines for the user
+
+
+def list_items(plan: Plan, target: str) -> list[Item]:
+    """Return the items that a target stands for. A path, or a rule of another workflow, may need any."""
+    if target in plan.items:
+        return [plan.items[target]]
+    if target not in (*GROUPS, *OF_EVERYTHING, "check"):
+        return list(plan.items.values())
+    items = plan.default_items.values()
+    if target == "papers":
+        return [item for item in items if item.config.label]
+    return [item for item in items if target not in GROUPS or item.paper == target]
+
+
+def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, cores: int = 1) -> Choice:
+    """Return the choice of a call that trains `at_once` runs at a time, and may use so many `cores` of this machine.
+
+    Raises `SettingError` if the settings do not fit the targets.
+    """
+    settings = setup.settings
+    catalogue = setup.catalogue
+    plan = setup.plan.including(catalogue.recorded)
+    if plan.only_shipped:
+        return Choice({}, _list_shipped(plan, catalogue))
+    _refuse_targets(setup, targets)
+    if "pilot" in targets:  # it reads records, and no packed runs
+        missing = [name for name in plan.runs_of_pilot if not catalogue.is_valid(name)]
+        return Choice({name: catalogue.estimate_seconds(name) for name in missing}, [])
+    scope = list({item.name: item for target in targets or ["all"] for item in list_items(plan, target)}.values())
+    selected = _select(setup, scope) if settings.cells else []
+    if "check" in targets:
+        _refuse_unplotted(plan, selected)
+    cells = [*selected, *_select_compared(setup, scope)]
+    wanted = _list_wanted(setup, scope, cells)
+    waiting = _sort_runs(setup, _drop_done(setup, scope, wanted))
+    notes = note_unmatched(settings.cells, selected) + _note_results(setup, wanted, waiting)
+    if settings.hours:
+        waiting = _drop_without_data(plan, waiting, notes)
+    runs, duration = _fit_budget({name: catalogue.estimate_seconds(name) for name in waiting}, settings.hours, at_once)
+    notes += _note_trainings(setup, runs)
+    threads = 1 if "threads" in plan.runtime else min(cores // max(1, len(runs)), MOST_THREADS) or 1
+    if threads > 1 and any(can_use_threads(plan, name) for name in runs):
+        notes.append(f"long runs get threads={threads}, the idle cores; that changes rounding, and threads=1 does not")
+    if runs:
+        later = f"; {len(waiting) - len(runs)} more are left for the next call" if len(waiting) > len(runs) else ""
+        notes.append(f"{plural(len(runs), 'run')} to train, {at_once} at a time: roughly {human_time(duration)}{later}")
+    return Choice(runs, _list_drawn(catalogue, scope, cells, runs), selected, threads, notes)
+
+
+def list_waiting(setup: Setup) -> set[str]:
+    """Return the runs that a call without limits would train if every item were a target."""
+    scope = list(setup.plan.including(setup.catalogue.recorded).items.values())
+    return set() if setup.plan.only_shipped else set(_drop_done(setup, scope, _list_wanted(setup, scope, ())))
+
+
+def can_use_threads(plan: Plan, name: str) -> bool:
+    """Return whether a run gets idle cores: it trains a net in one process on the CPU, and takes long."""
+    run = plan.possible_runs[name]
+    is_plain = (run.device, run.processes, run.runtime.threads) == ("cpu", 1, 1)
+    return is_plain and bool(run.network) and run.estimate().seconds > LONG
+
+
+def _list_shipped(plan: Plan, catalogue: Catalogue) -> list[str]:
+    """Return the items that were shipped, and the papers' that the runs here add to."""
+    here = catalogue.recorded.union(catalogue.unfinished)
+
+    def is_begun(item: Item) -> bool:
+        return bool(item.experiments and here & {*item.possible_runs}) and can_draw(item, catalogue.list_drawable(item))
+
+    return [name for name, item in plan.items.items() if was_shipped(item, plan.scale.name) or is_begun(item)]
+
+
+def _refuse_targets(setup: Setup, targets: Collection[str]) -> None:
+    if "pilot" in targets and (setup.pauses or setup.settings.cells or len(targets) > 1):
+        raise SettingError("target", "pilot", "trains the whole sweep: leave out `cells`, `hours`, `until` and others")
+    if "check" in targets and len(targets) > 1:
+        raise SettingError("target", "check", "has settings of its own: build other targets in another call")
+    for target in targets:
+        if setup.pauses and target.endswith("summary.json"):
+            raise SettingError("target", target, "is left only by a run that does not pause: select it by `cells`")
+
+
+def _refuse_unplotted(plan: Plan, cells: Sequence[Selected]) -> None:
+    for one in cells:
+        sizes = (plotted.has_papers_size(flatten(plan.possible_runs[name].identity())) for name in one.runs)
+        if one.item.name not in plotted.FIGURES or not all(sizes):
+            right = "select curves of forward_gradient_figure_3 to 6, 8 or 9, at the size of scale=paper"
+            raise SettingError("cells", one.words, f"has no published curve with these settings: {right}")
+
+
+def _select(setup: Setup, scope: Sequence[Item]) -> list[Selected]:
+    """Return the cells of the setting `cells` that the targets show."""
+    settings = setup.settings
+    shown = {(item.paper, cell.item) for item in scope for cell in item.experiments}
+    cells = select_cells(setup.plan, settings.cells, any_seed=bool(settings.hours))
+    if not (kept := [one for one in cells if (one.item.paper, one.item.id) in shown]):
+        raise SettingError("cells", settings.cells, f"is in none of the targets: build {cells[0].item.name}")
+    for one in kept:
+        if one.cell.refusal and not settings.hours:
+            raise SettingError("cells", one.words, f"cannot be trained at this scale, where {one.cell.refusal}")
+    return kept
+
+
+def _select_compared(setup: Setup, scope: Sequence[Item]) -> list[Selected]:
+    """Return the cells of the setting `compare` with the added runs, and with their own if they are wanted `again`."""
+    settings = setup.settings
+    cells = []
+    for item in (item for item in setup.plan.items.values() if item.additions):
+        if item.name not in {target.name for target in scope}:
+            raise SettingError("compare", item.name, "is in none of the targets: leave them out")
+        is_blank = item.curves and not any(map(setup.catalogue.has_result, item.without_additions().possible_runs))
+        if is_blank and not (settings.again or settings.cells):
+            raise SettingError("compare", item.name, "has no curves at this scale yet: again=true trains them, too")
+        for addition in item.additions:
+            for cell in map(item.experiments.__getitem__, addition.places):
+                paired = tuple(name for name in cell.possible if name in addition.runs)
+                cells.append(Selected(item, cell, tuple(addition.runs[name] for name in paired)))
+                if settings.again:
+                    cells.append(Selected(item, cell, paired))
+    return cells
+
+
+def _list_wanted(setup: Setup, scope: Sequence[Item], cells: Sequence[Selected]) -> set[str]:
+    """Return the runs that a call asks for. A budget of hours also fills the cells that the scale leaves out."""
+    if cells:
+        return {name for one in cells for name in one.runs}
+    return {name for item in scope for name in (item.possible_runs if setup.settings.hours else item.runs)}
+
+
+def _drop_done(setup: Setup, scope: Sequence[Item], wanted: set[str]) -> list[str]:
+    """Return the runs that lack a result, and have not come as far as `until`."""
+    catalogue = setup.catalogue
+    done = set(filter(catalogue.is_valid, wanted))
+    done |= _list_packed(setup, scope, wanted - done)
+    stretches = {name: catalogue.find_stretch(name) for name in wanted - done}
+    return [name for name, (first, last) in stretches.items() if first < last]
+
+
+def _list_packed(setup: Setup, scope: Sequence[Item], names: set[str]) -> set[str]:
+    """Return those of the runs whose shipped or packed results stand for a training.
+
+    They do not once the user has edited code that trains, nor if an item needs a history that was not shipped.
+    """
+    if setup.settings.again:
+        return set()
+    plan = setup.plan
+    packed = set(filter(setup.catalogue.has_result, names))
+    if plan.runtime.get("reuse", "same_code") == "same_code":
+        edited = {paper for paper in PAPERS if revision.select_paper(revision.find_edits(), paper)}
+        shipped = _shipped.read_seconds(_shipped.find_table(Path(os.devnull), plan.scale))
+        packed -= {name for name in packed & shipped.keys() if plan.possible_runs[name].paper in edited}
+    drawn_anew = (item for item in scope if plan.overrides or not was_shipped(item, plan.scale.name))
+    if curves := packed & {name for item in drawn_anew if not item.cells for name in item.runs}:
+        packs = (
+            pack for table in _shipped.list_tables(setup.figures, plan.scale) for pack in _shipped.list_packs(table)
+        )
+        packed -= curves.difference(*map(_shipped.read_packed_ids, packs))
+    return packed
+
+
+def _sort_runs(setup: Setup, names: Sequence[str]) -> list[str]:
+    """Return runs in the order of training, so that a budget ends with verdicts and whole tables.
+
+    Runs under way are followed by the main claims, the cheapest first; by the papers' cells and curves, seed after
+    seed; and by our own items, one after the other.
+    """
+    plan = setup.plan
+    seconds = setup.catalogue.estimate_seconds
+    ranks: dict[str, tuple[int, int]] = {}
+    main = [_list_deciding(claim) for claim in plan.claims.values() if claim.config.main]
+    main.sort(key=lambda runs: sum(plan.possible_runs[name].estimate().seconds for name in runs))
+    for number, runs in enumerate(main):
+        ranks = dict.fromkeys(runs, (MAIN_CLAIMS, number)) | ranks
+    for item in plan.items.values():
+        for cell in item.experiments:
+            for seed, name in enumerate(cell.possible):
+                ranks.setdefault(name, (CELLS, seed))
+    for number, item in enumerate(plan.items.values()):
+        for name in item.runs:
+            ranks.setdefault(name, (OTHERS, number))
+    ranks |= {name: (BEGUN, 0) for name in names if setup.catalogue.find_checkpoint(name)}
+    return sorted(names, key=lambda name: (ranks[name], seconds(name), name))
+
+
+def _list_deciding(claim: Claim) -> list[str]:
+    """Return the fewest runs that give a claim a verdict."""
+    parts = [part for part in claim.parts.values() if not part.limit]
+    runs = {name: flatten(run.identity()) for name, run in claim.runs.items() if run.seed not in claim.more_seeds}
+    return [name for name, settings in runs.items() if any(matches(settings, part.runs) for part in parts)]
+
+
+def _drop_without_data(plan: Plan, names: Sequence[str], notes: list[str]) -> list[str]:
+    """Return the runs whose data are here or can be downloaded, and add a note on the others."""
+    is_missing = functools.cache(data.needs_fetching_by_hand)
+    missing = {}
+    for run in map(plan.possible_runs.__getitem__, names):
+        if run.data_set and is_missing(run.data_set.name, run.runtime.data_root):
+            missing[run.id] = run.data_set.name
+    if missing:
+        which = join_words(sorted({*missing.values()}))
+        notes.append(f"left out for lack of {which}: {plural(len(missing), 'run')}; `unlocked doctor` says what to get")
+    return [name for name in names if name not in missing]
+
+
+def _fit_budget(seconds: Mapping[str, float], hours: float | None, at_once: int) -> tuple[dict[str, float], float]:
+    """Return the runs that begin in time if each takes the first free core or GPU, and the seconds until the end.
+
+    Priorities alone would leave Snakemake thousands of jobs to start, or to submit to a cluster, after the deadline.
+    """
+    limit = 3600 * (hours or math.inf)
+    ends = [0.0] * min(at_once, len(seconds))
+    chosen = {}
+    for name, duration in seconds.items():
+        if ends[0] < limit:
+            heapq.heapreplace(ends, ends[0] + duration)
+            chosen[name] = duration
+    return chosen, min(limit, max(ends, default=0.0))
+
+
+def _list_drawn(
+    catalogue: Catalogue, scope: Sequence[Item], cells: Sequence[Selected], runs: Collection[str]
+) -> list[str]:
+    """Return the items that have enough runs after the call; with `cells`, only the papers' that show these."""
+    if cells:
+        selected = {name for one in cells for name in one.runs}
+        named = {one.item.name for one in cells}
+        showing = (item for item in scope if item.experiments and selected.intersection(item.possible_runs))
+        scope = [*showing, *(item for item in scope if item.name in named)]
+    there = catalogue.recorded.union(catalogue.packed, runs)
+    return [*{item.name: None for item in scope if can_draw(item, there | catalogue.list_drawable(item))}]
+
+
+def _note_results(setup: Setup, wanted: set[str], waiting: Sequence[str]) -> list[str]:
+    """Return lines on the results that are not made by this call."""
+    catalogue = setup.catalogue
+    notes = []
+    packed = [name for name in wanted.difference(catalogue.recorded, waiting) if catalogue.has_result(name)]
+    if packed and not setup.settings.again:
+        notes.append(f"shipped or packed earlier: {plural(len(packed), 'run')}; again=true trains them here, too")
+    if stale := sum(not catalogue.is_valid(name) for name in catalogue.recorded - wanted):
+        notes.append(f"made by other code or damaged, and not asked for: {plural(stale, 'record')}")
+    paired = {name for item in setup.plan.items.values() for addition in item.additions for name in addition.runs}
+    if lacking := sum(not catalogue.has_result(name) for name in paired - wanted):
+        notes.append(f"missing or outdated: {plural(lacking, 'run')} of the compared cells; again=true trains them")
+    return notes
+
+
+def _note_trainings(setup: Setup, names: Collection[str]) -> list[str]:
+    """Return what one should know before these runs are trained."""
+    plan = setup.plan
+    runs = [plan.possible_runs[name] for name in names]
+    notes = [*dict.fromkeys(plan.scale.papers[run.paper].warning for run in runs)]
+    for run in runs:
+        notes += [explain_unused(saved, run) for saved in setup.catalogue.list_saved(run.id)[:1] if not saved.fits(run)]
+    if runs:
+        notes.append(plan.scale.unsettled)
+    return list(filter(None, notes))

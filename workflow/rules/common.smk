@@ -1,0 +1,298 @@
+"""The settings of the call, and the functions that give rules their inputs and parameters. They change nothing."""
+
+import os
+import shlex
+import sys
+import time
+from contextlib import contextmanager
+from functools import cache, partial
+from pathlib import Path
+
+sys.path.insert(0, str(Path(str(workflow.current_basedir)).parents[1] / "src"))
+from unlocked._utils import paths
+from unlocked.errors import DataError, SettingError, StorageError, choose
+from unlocked.training import allocator
+
+
+@contextmanager
+def errors_as_one_line():
+    try:
+        yield
+    except (SettingError, DataError, StorageError, ModuleNotFoundError) as error:
+        sys.exit(f"unlocked: {paths.install_hint(error) or error}")
+
+
+allocator.collect_seldom()
+with errors_as_one_line():
+    from unlocked import revision
+    from unlocked.papers import PAPERS
+    from unlocked.planning._shipped import OWN, list_packs, list_tables
+    from unlocked.planning.resources import estimate_job
+    from unlocked.workflow.choice import GROUPS, can_use_threads, choose_work, list_items, list_waiting
+    from unlocked.workflow.setup import read_setup
+
+    SETUP = read_setup(config)
+
+PLAN = SETUP.plan
+RESULTS = SETUP.results
+SCALE = PLAN.scale.name
+STARTED = f"{time.time():.3f}"
+OPTIONS = f"{SETUP.format_options()} --figures {shlex.quote(str(SETUP.figures))}"
+CALLS = f".snakemake/calls/{revision.digest(str(RESULTS), SCALE)}"
+CALL_FOLDER = f"{CALLS}/{STARTED}"  # for files that are of no use after this call
+WAITING = list_waiting(SETUP) if workflow.is_main_process else set()
+TRAIN = workflow.modifier.modify_rulename("train")  # a workflow that imports this one can rename it
+CHECK = {"cells": "forward_gradient_figure_4 auxiliary=cnn seed=0", "until": 0.5, "again": True}
+
+# Jobs call `python -m unlocked` with this package and, unless they get a conda environment, with this Python.
+os.environ.update(
+    PYTHONPATH=os.pathsep.join([str(paths.PACKAGE.parent), os.environ.get("PYTHONPATH", "")]),
+    PATH=os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")]),
+    PYTHONUTF8="1",  # whatever the locale
+    MPLBACKEND="agg",  # a notebook passes on its own
+)
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise each job would compile its imports again
+os.environ.pop("SLURM_STEP_NUM_TASKS", None)  # in the shell of `srun -n 4 --pty`, jobs are no ranks of that step
+
+# Limits that `--resources` can change. This machine's GPU trains one run at a time, and so does a cluster's shared job.
+if workflow.is_main_process:
+    limit = "turns" if workflow.nodes else "gpu"
+    if limit not in workflow.global_resources:
+        workflow.register_resource(limit, 1)
+
+
+def is_on_cluster():
+    """Return whether trainings run on other machines. A dry run hides the executor, but not its limit of `jobs`."""
+    return not (workflow.is_main_process and workflow.local_exec) or bool(workflow.dryrun and workflow.nodes)
+
+
+def is_check():
+    return (
+        "check" in workflow.dag_settings.targets and paths.ROOT / "Snakefile" == Path(workflow.main_snakefile).resolve()
+    )
+
+
+@cache
+def read_check_setup():
+    """Return the setup of the target `check`, which has its own scale, and defaults for what it trains."""
+    with errors_as_one_line():
+        choose("scale", config.get("scale", "paper"), ["paper", "quick"])  # `quick` stands in the config file
+        return read_setup({**CHECK, **config, "scale": "paper"})
+
+
+def get_setup():
+    return read_check_setup() if is_check() else SETUP
+
+
+@cache
+def get_choice():
+    """Return what this call trains and draws. Snakemake knows the targets once it has read the rules."""
+    runtime = get_setup().plan.runtime
+    cores = workflow.resource_settings.cores or 1
+    at_once = max(1, cores // int(runtime.get("threads", 1)))
+    if is_on_cluster():
+        at_once, cores = workflow.nodes or cores, 1
+    elif runtime.get("device", "cpu") != "cpu":
+        at_once = min(at_once, workflow.global_resources.get("gpu").value or at_once)
+    with errors_as_one_line():
+        return choose_work(get_setup(), [*map(str, workflow.dag_settings.targets)], at_once, min(cores, os.cpu_count()))
+
+
+# Training
+
+
+def list_goals(names):
+    """Return the files that stand for runs: of those that the call trains, and of those that have a valid record.
+
+    That is the record's summary, which `rule train` makes. A run that may pause has no summary yet, and one whose
+    record is outdated has one already, so these are asked for by a mark of this call, which `rule advance` makes.
+    """
+    setup = get_setup()
+    catalogue = setup.catalogue
+    kind = "check" if is_check() else "advance"
+    goals = []
+    for name in names:
+        folder = catalogue.folder(name)
+        if name in get_choice().runs and (setup.pauses or (folder / "summary.json").is_file()):
+            goals.append(f"{CALL_FOLDER}/{kind}/{folder.relative_to(RESULTS)}")
+        elif name in get_choice().runs or ((folder / "summary.json").is_file() and catalogue.is_valid(name)):
+            goals.append(str(folder / "summary.json"))
+    return goals
+
+
+def get_job_setup(wildcards):
+    return read_check_setup() if wildcards.get("kind") == "check" else SETUP
+
+
+def get_run(wildcards):
+    runs = get_job_setup(wildcards).plan.possible_runs
+    with errors_as_one_line():
+        return runs.get(wildcards.run) or runs[choose("run", wildcards.run, runs)]
+
+
+def list_data(wildcards):
+    data = get_run(wildcards).data_set
+    return [str(RESULTS / "data" / f"{data.name}.json")] if data else []
+
+
+@cache
+def rank_runs():
+    return {name: rank for rank, name in enumerate(reversed(get_choice().runs))} if workflow.is_main_process else {}
+
+
+def count_shared_threads(wildcards):
+    """Return the threads of a run that gets idle cores, or 0."""
+    if workflow.is_main_process and get_choice().threads > 1:
+        return get_choice().threads if can_use_threads(get_job_setup(wildcards).plan, wildcards.run) else 0
+    return 0
+
+
+def request(resource, wildcards, attempt=1):
+    """Return what a training job asks for, or None if it needs none of it."""
+    return getattr(estimate_job([get_run(wildcards)], attempt), resource) or None
+
+
+def is_launched(wildcards):
+    """Return whether srun starts a run's workers as tasks, perhaps on several nodes. Otherwise its job starts them."""
+    if workflow.is_main_process:
+        is_slurm = is_on_cluster() and (workflow.dryrun or workflow.executor_plugin.name == "slurm")
+    else:
+        is_slurm = "SLURM_JOB_ID" in os.environ
+    return is_slurm and get_run(wildcards).processes > 1
+
+
+def get_group(wildcards):
+    """Return the group of a short run, which shares a cluster's job. A time that is set for `train` is for one run."""
+    run = get_run(wildcards)
+    is_short = run.processes == 1 and run.estimate().seconds < 60 * PLAN.scale.head.job_minutes / 10
+    if not (is_short and is_on_cluster()) or "runtime" in workflow.resource_settings.overwrite_resources.get(
+        "train", ()
+    ):
+        return None
+    return "short_runs" if run.device == run.runtime.device else "short_runs_without_gpu"
+
+
+def list_forced():
+    """Return the runs that options like `--forcerun` name, or `*` for all. A cluster's jobs are told by `onstart`."""
+    if not workflow.is_main_process:
+        return os.environ.get("UNLOCKED_FORCED", "").split()
+    asked = workflow.dag_settings
+    names = {*asked.forcerun, *(asked.targets if asked.forcetargets else ())}
+    if asked.forceall or TRAIN in names:
+        return ["*"]
+    return [Path(name).parent.name for name in names]
+
+
+def format_training(wildcards, output):
+    """Return a training's command. As it takes `output`, Snakemake does not train again when the command changes."""
+    setup = get_job_setup(wildcards)
+    run = get_run(wildcards)
+    words = ["python -m unlocked train --runs", run.id, setup.format_options()]
+    if threads := count_shared_threads(wildcards):
+        words.append(f"--runtime threads={threads}")
+    if setup.settings.hours and wildcards.get("started"):
+        words.append(f"--deadline {float(wildcards.started) + 3600 * setup.settings.hours}")
+    if not wildcards.get("started") and {"*", run.id}.intersection(list_forced()):
+        words.append("--again")
+    if threads or run.runtime.threads > 1 or run.runtime.device != "cpu":  # a fork can have neither threads nor a GPU
+        words.append("--alone")
+    if is_launched(wildcards):
+        words.insert(0, f"srun --ntasks={run.processes}")
+    return " ".join(words)
+
+
+# Tables and figures
+
+
+def list_marks(item):
+    """Return the outputs of an item by which Snakemake knows that its files, which may be shipped, are not enough.
+
+    `drawn` is lost together with Snakemake's memory of parameters. `due` belongs to this call, so it is always missing:
+    an item with runs to train needs it, because missing inputs alone start no job. It takes the listing of `cells`.
+    """
+    marks = {"drawn": f".snakemake/drawn/{revision.digest(str(SETUP.figures))}/{SCALE}/{item.name}"}
+    if SETUP.is_limited or WAITING & {*item.runs, *SETUP.catalogue.recorded.intersection(item.possible_runs)}:
+        marks["due"] = f"{CALL_FOLDER}/{item.name}.txt"
+    return marks
+
+
+def list_outputs(target, wildcards=None):
+    """Return what a group of items needs: the files of those that can be drawn, and the runs of the others, too."""
+    choice = get_choice()
+    items = list_items(PLAN, target)
+    if PLAN.only_shipped:  # also those on request
+        items = [item for item in PLAN.items.values() if item in items or target in ("all", item.paper)]
+        drawn = [item for item in items if item.name in choice.items] or items  # each job says what is missing
+    else:
+        drawn = [item for item in items if item.name in choice.items]
+    files = [path for item in drawn for path in (*SETUP.list_files(item).values(), *list_marks(item).values())]
+    names = {name for item in items for name in item.possible_runs}
+    return files + list_goals(name for name in choice.runs if name in names)
+
+
+def list_records(item, wildcards=None):
+    return list_goals(item.possible_runs)
+
+
+def records_of(name):
+    """Return the inputs of a user's rule: an item, which has its runs trained, and as `records` their summaries."""
+    item = PLAN.item(name)
+
+    def list_inputs(wildcards):
+        trained = () if SETUP.pauses else get_choice().runs
+        runs = [run for run in item.possible_runs if run in trained or SETUP.catalogue.is_valid(run)]
+        return {
+            "records": [str(SETUP.catalogue.folder(run) / "summary.json") for run in runs],
+            "item": [*SETUP.list_files(item).values(), *list_marks(item).values()],
+        }
+
+    return unpack(list_inputs)
+
+
+def list_item_packs(item, wildcards):
+    """Return the packs from which an item takes runs that are not trained here."""
+    packed = SETUP.catalogue.packed.keys() - SETUP.catalogue.recorded - get_choice().runs.keys()
+    tables = [] if packed.isdisjoint(item.possible_runs) else list_tables(SETUP.figures, PLAN.scale)
+    return [str(pack) for table in tables for pack in list_packs(table)]
+
+
+def get_drawing_module(item):
+    return str(paths.PACKAGE.parent.joinpath(*item.config.build.split(".")[:-1]).with_suffix(".py"))
+
+
+def format_cells(item, wildcards, output):
+    """Return the command that lists the selected cells of an item with our values, if it has any."""
+    selections = [one.selection for one in get_choice().cells if one.item.name == item.name]
+    if not selections:
+        return "true"
+    options = f"{SETUP.format_options(without=['until'])} --figures {shlex.quote(str(SETUP.figures))}"
+    return f"python -m unlocked cells {shlex.quote('; '.join(selections))} {options} > {output.due}"
+
+
+def declare_files(item):
+    """Return the outputs of an item by suffix. They are kept until they are replaced: shipped ones may be read."""
+    files = {suffix: update(path) for suffix, path in SETUP.list_files(item).items()}
+    kind = item.config.kind
+    shown = "png" if kind == "figure" else "csv"
+    files[shown] = report(
+        files[shown],
+        caption="../report/item.rst",
+        category=PAPERS[item.paper].title if item.paper in PAPERS else "Claims of both papers",
+        subcategory=f"{kind}s",
+        labels={"item": item.title, "kind": kind},
+    )
+    return files | {name: touch(path) for name, path in list_marks(item).items()}
+
+
+def list_table_of_runs():
+    """Return the table of runs if the call leaves finished runs of the papers' methods to pack."""
+    has_records = bool(get_choice().runs or SETUP.catalogue.recorded)
+    is_apart = SETUP.figures == RESULTS / OWN  # a table there would hide runs that are shipped later
+    if not has_records or is_apart or SETUP.pauses or PLAN.only_shipped or "compare" in PLAN.runtime:
+        return []
+    return [str(SETUP.figures / SCALE / "runs.csv")]
+
+
+def verbatim(value):
+    """Return a parameter whose braces Snakemake does not read as wildcards."""
+    return lambda wildcards: value

@@ -1,0 +1,82 @@
+"""What a call does before its first job and after its last: it starts the helpers of jobs, and informs the user."""
+
+import atexit
+import shutil
+import signal
+import tempfile
+import threading
+
+from unlocked._utils.console import say
+from unlocked.planning._selection import select_cells
+from unlocked.store.catalogue import Catalogue
+from unlocked.store.integrity import closest_existing
+from unlocked.training.cards import SLOTS
+from unlocked.workflow import fork_server
+from unlocked.workflow.progress import Progress
+from unlocked.workflow.scheduler import allow_one_timer
+
+STATE = {}  # what lives as long as the call
+
+
+def start_call():
+    setup = get_setup()
+    for folder in (setup.results, setup.figures):
+        if not os.access(existing := closest_existing(folder), os.W_OK):
+            sys.exit(f"unlocked: {existing} cannot be written: make it writable, or --config results=... figures=...")
+    atexit.register(shutil.rmtree, CALL_FOLDER, ignore_errors=True)
+    allow_one_timer(workflow.scheduler)
+    # Snakemake's handler takes a lock, and would wait for ever in the thread that holds it.
+    stop = signal.getsignal(signal.SIGTERM)
+    signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=stop, args=arguments).start())
+    fork_server.listen(setup.plan)
+    os.environ.update(UNLOCKED_FORCED=" ".join(list_forced()))
+    if setup.plan.runtime.get("device") == "cuda" and not is_on_cluster():
+        STATE["slots"] = tempfile.TemporaryDirectory(prefix="unlocked-")
+        os.environ[SLOTS] = STATE["slots"].name
+    is_ours = Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile"
+    is_brief = is_ours and setup.settings.log == "brief" and not workflow.output_settings.verbose
+    STATE["progress"] = Progress(workflow, setup, get_choice().runs, is_brief)
+    show_choice(STATE["progress"].runs.values())
+
+
+def show_choice(trained):
+    """Print the notes on the choice; with a path among the targets, the jobs may be only a part of it."""
+    *notes, total = get_choice().notes or [""]
+    for line in filter(None, [*notes, total if {*trained} >= {*get_choice().runs} else ""]):
+        say(line)
+
+
+@atexit.register
+def show_dry_run():
+    """Snakemake calls no hook in a dry run."""
+    if workflow.dryrun and get_choice.cache_info().currsize and workflow.dag is not None:
+        show_choice(job.wildcards.get("run") for job in workflow.dag.jobs)
+
+
+def end_call():
+    if progress := STATE.get("progress"):
+        progress.end()
+
+
+def show_results():
+    """Print the cells that were asked for, or how many have a result, and where the files are."""
+    drawn = [PLAN.items[job.rule.name] for job in STATE["progress"].drawings] if STATE else []
+    for item in drawn:
+        if listing := list_marks(item).get("due"):
+            print(Path(listing).read_text(encoding="utf-8"), end="")
+        if item.additions and item.config.kind == "table":
+            lines = Path(SETUP.list_files(item)["md"]).read_text(encoding="utf-8").splitlines()
+            print(*(line for line in lines if line.startswith(("|", "‡"))), sep="\n")
+    if any(item.cells and not item.additions for item in drawn) and not SETUP.settings.cells:
+        catalogue = Catalogue(PLAN, RESULTS, SETUP.figures)
+        filled = [any(map(catalogue.has_result, one.cell.possible)) for one in select_cells(PLAN, "")]
+        say(f"{sum(filled)} of {len(filled)} cells with a published accuracy have a result at this scale")
+    if "report" in workflow.dag_settings.targets:
+        say(f"open {RESULTS / SCALE / 'report.html'}")
+    elif len(drawn) > 3:
+        say(
+            f"tables and figures are in {SETUP.figures / SCALE}; one page of all: {paths.PROGRAM} report --scale {SCALE}"
+        )
+    elif drawn:
+        files = map(SETUP.list_files, drawn)
+        say(f"open {' '.join(one.get('pdf') or one['md'] for one in files)}")
