@@ -166,13 +166,32 @@ def test_broken_files_are_refused(tmp_path: Path, name: str) -> None:
     one_line(caught)
 
 
-def test_a_setting_that_stands_twice_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A repeated key gives a warning, and its last value is used; changing a value merged with `<<` gives none."""
-    path = tmp_path / "run.yaml"
-    path.write_text("a: &a {x: 1, y: 2}\nb: {<<: *a, x: 3}\nc: {z: 1, z: 2}\nc: {z: 3}\n")
-    assert config.read_yaml(path) == {"a": {"x": 1, "y": 2}, "b": {"x": 3, "y": 2}, "c": {"z": 3}}
-    said = capsys.readouterr().err.splitlines()
-    assert [line.split(": ")[2].split()[0] for line in said] == ["c", "z"]
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        ("optim: {epochs: 4}\noptim: {lr: 1}", "optim twice"),
+        ("optim: {lr: 4}\noptim.lr: 1", "optim.lr twice"),
+        ("needs: [{grid: {a: 1, a: 2}}]", "a twice"),
+        ("seed: 010", "010"),
+        ("minutes: 1:30", "1:30"),
+        ("a: &a [*a]", "aliases"),
+        ("a0: &a0 [1, 1]\n" + "".join(f"a{k + 1}: &a{k + 1} [*a{k}, *a{k}]\n" for k in range(40)), "aliases"),
+        (f"a: {'[' * 100_000}{']' * 100_000}", "levels"),
+        ("#" * 2_000_000, "bytes"),
+    ],
+    ids=lambda value: value[:20],
+)
+def test_a_file_that_would_be_misread_is_refused(tmp_path, text, told):
+    (tmp_path / "run.yaml").write_text(text)
+    with pytest.raises(SettingError, match=told):
+        config.read_yaml(tmp_path / "run.yaml")
+
+
+def test_merged_values_can_be_changed_and_dotted_names_added(tmp_path):
+    (tmp_path / "run.yaml").write_text("a: &a {x: 1, y: '010'}\nb: {<<: *a, x: 0}\nb.z: 0.5\n")
+    assert config.read_yaml(tmp_path / "run.yaml") == {"a": {"x": 1, "y": "010"}, "b": {"x": 0, "y": "010"}, "b.z": 0.5}
+    with pytest.raises(SettingError, match="010"):
+        config.from_dotlist(["seeds=[010]"])
 
 
 def test_setting_errors_can_be_pickled() -> None:

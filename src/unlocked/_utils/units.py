@@ -5,23 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from fractions import Fraction
 
+from humanfriendly import format_size, format_timespan  # comes with Snakemake
+
 
 def human_time(seconds: float) -> str:
-    """Format a duration, e.g. `35 s`, `12 min`, `3.4 h`, `12 d`."""
-    for limit, divisor, unit in ((90, 1, "s"), (90 * 60, 60, "min"), (48 * 3600, 3600, "h")):
-        if seconds < limit:
-            value = seconds / divisor
-            return f"{value:.0f} {unit}" if value >= 10 or unit == "s" else f"{value:.1f} {unit}"
-    return f"{seconds / 86400:.0f} d"
+    """Format a duration, e.g. `3 hours and 24 minutes`."""
+    return str(format_timespan(round(seconds), max_units=2))
 
 
 def human_bytes(count: float) -> str:
-    """Format a number of bytes in powers of 1000, e.g. `812 B`, `36 kB`, `4.1 MB`, `12 GB`."""
-    for unit in ("B", "kB", "MB"):
-        if count < 999.5:
-            return f"{count:.0f} {unit}" if count >= 10 or unit == "B" else f"{count:.1f} {unit}"
-        count /= 1000
-    return f"{count:.0f} GB" if count >= 10 else f"{count:.1f} GB"
+    """Format a number of bytes in powers of 1000, e.g. `4.1 MB`."""
+    return str(format_size(float(f"{count:.2g}")))
 
 
 def format_fraction(value: float) -> str:

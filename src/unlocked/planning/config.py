@@ -35,6 +35,8 @@ from unlocked.papers.run import Paper, PaperScale, Recipe, Run
 from unlocked.planning import lr_sweep, migrations
 from unlocked.planning.lr_sweep import Cell
 from unlocked.planning.schema import as_list
+from unlocked.planning.yaml_reader import check_yaml
+from unlocked.planning.yaml_reader import read_yaml as read_yaml
 from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting, specs
 
 ROOT = paths.ROOT
@@ -43,44 +45,10 @@ SCALES = ("quick", "reduced", "photographs", "gpu", "paper")  # shipped scales, 
 LAST = re.compile(r"\$\{([\w.]+)\[-1\]\}")  # ${scale.acid.workers[-1]}, which OmegaConf before 2.4 cannot resolve
 
 
-def read_yaml(path: Path) -> dict[str, Any]:
-    """Return the mapping in a YAML file, and warn about keys that occur twice.
-
-    Raises `SettingError` if the file cannot be read or does not contain a mapping.
-    """
-    try:
-        values, repeated = pickle.loads(_parse_yaml(path.read_text(encoding="utf-8")))
-    except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
-        raise SettingError("config file", str(path), one_line(error)) from None
-    for name in repeated:
-        say(f"{path}: {name} is set twice; the last value is used")
-    if not isinstance(values, dict):
-        raise SettingError("config file", str(path), "must be a mapping of settings")
-    return values
 
 
-@functools.lru_cache(maxsize=32)
-def _parse_yaml(text: str) -> bytes:
-    """Return the values and the repeated keys of a document, pickled so that every caller gets its own copy."""
-    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(text)
-    node = loader.get_single_node()
-    repeated = [*find_repeated_keys(node)]
-    return pickle.dumps((loader.construct_document(node) if node else None, repeated))
 
 
-def find_repeated_keys(node: yaml.Node | None) -> Iterator[str]:
-    """Yield the keys that occur more than once in a mapping, for all mappings in a YAML document."""
-    waiting = [node]
-    seen = set[int]()
-    while waiting:
-        one = waiting.pop()
-        if not isinstance(one, yaml.CollectionNode) or id(one) in seen:
-            continue
-        seen.add(id(one))
-        if isinstance(one, yaml.MappingNode):
-            names = [(key.tag, key.value) for key, _ in one.value if isinstance(key, yaml.ScalarNode)]
-            yield from (name for (_, name), count in Counter(names).items() if count > 1 and name != "<<")
-        waiting += itertools.chain(*(below if isinstance(below, tuple) else [below] for below in one.value))
 
 
 def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
@@ -93,6 +61,7 @@ def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
         if "=" not in text:
             raise SettingError("override", text, "must look like key=value, e.g. acid.training.optim.lr=0.05")
         try:
+            check_yaml(text.partition("=")[2])
             merged = OmegaConf.unsafe_merge(merged, OmegaConf.from_dotlist([text]))
         except Exception as error:  # the parser of values raises errors of many types
             raise SettingError("override", text, one_line(error)) from None
