@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ast
-import functools
+import html
 import json
 import os
 import re
@@ -15,15 +15,14 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
+from PIL import Image
 
+import flow
 from unlocked import cli
 from unlocked.planning.config import ROOT
-from unlocked.planning.plan import Plan
-from unlocked.workflow.setup import read_setup
 
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").glob("*.md"))]
 README = (ROOT / "README.md").read_text()
-WORKFLOW = "".join(path.read_text() for path in [ROOT / "Snakefile", *(ROOT / "workflow" / "rules").iterdir()])
 BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 PROGRAM = re.compile(r"(?:\.venv/bin/)?(unlocked|snakemake|wandb|pre-commit|pip)|python3 reproduce\.py")
 EXAMPLES = {"ID": "x", "TARGET": "x", "KEY=VALUE": "a=b", "FILE": "f", "NAME": "x", "CONFIG...": "f", "CONFIG": "f"}
@@ -43,17 +42,12 @@ def commands(page: Path) -> list[str]:
     return [part for part in parts if " " in part and PROGRAM.match(part)]
 
 
-CASES = [(page.name, line) for page in PAGES if page.name != "gallery.md" for line in dict.fromkeys(commands(page))]
+CASES = {line: page.name for page in PAGES if page.name != "gallery.md" for line in commands(page)}
 
 
-@pytest.fixture(scope="module")
-def plan() -> Plan:
-    return Plan("quick")
-
-
-@pytest.mark.parametrize("line", [line for _, line in CASES], ids=[": ".join(case) for case in CASES])
-def test_commands(line: str, plan: Plan) -> None:
-    """The targets, options and settings of every documented command exist.
+@pytest.mark.parametrize("line", CASES)
+def test_commands(line, tmp_path):
+    """The options of every documented command exist, and every call of the workflow can be planned.
 
     What a command does is tested with its code.
     """
@@ -68,38 +62,52 @@ def test_commands(line: str, plan: Plan) -> None:
     elif words[:2] == ["python3", "reproduce.py"] and cli.insert_reproduce(rest[1:]) == rest[1:]:
         cli.parser().parse_args(rest[1:])
     elif program == "snakemake" or words[:2] == ["python3", "reproduce.py"]:
-        check_workflow(rest[program == "python3" :], plan)
+        plan_call(rest[program == "python3" :], tmp_path)
     elif program == "wandb":
         assert rest[0] in ("leet", "sync", "sweep", "agent"), line
 
 
-@functools.cache
-def check_settings(**settings: object) -> None:
-    read_setup(settings)
+def plan_call(words, folder):
+    """Make a dry run in a folder that has the plugins and the images of the manual's examples."""
+    if words[:1] in (["test"], ["x"]) or {"--version", "--help", "key=value", "-s"} & {*words}:
+        return
+    shutil.copytree(ROOT / "examples", folder / "examples")
+    for plugin in (ROOT / "examples").glob("my_*.py"):
+        shutil.copy(plugin, folder)
+    for number in range(400):
+        path = folder / "data" / "pets" / f"class{number % 2}" / f"{number}.png"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        Image.new("RGB", (8, 8), (number % 256, number // 256, 0)).save(path)
+    words = [str(ROOT / word) if word.startswith("profiles/") else word for word in words if word not in ("x", "-n")]
+    if "--sdm" in words:  # which would ask for conda
+        del words[words.index("--sdm") :]
+    done = flow.finish(
+        [sys.executable, "-m", "unlocked", "reproduce", "-n", "-q", "rules", "--nocolor", *words], folder
+    )
+    assert done.returncode == 0, done.stderr + done.stdout[-1000:]
 
 
-def check_workflow(words: list[str], plan: Plan) -> None:
-    """Check that the named items, rules and files exist, and that the settings after `--config` are valid."""
-    rules = set(re.findall(r"^ *rule (\w+)", WORKFLOW, re.MULTILINE))
-    known = {"x", "test", "-n", "--version", *rules, *plan.items, *(item.paper for item in plan.items.values())}
-    options = ("--profile", "--cores", "--snakefile", "--set-resources", "-m", "--forcerun", "--sdm")  # take one value
-    preset = {"scale": "paper"} if "check" in words else {}
-    while words:
-        word, *words = words
-        if word == "--config":
-            pairs = (pair.split("=", 1) for pair in words)
-            values = {key: json.loads(text) if re.fullmatch(r"\d+(\.\d+)?", text) else text for key, text in pairs}
-            check_settings(**preset | {key: value for key, value in values.items() if key != "key"})
-            return
-        if word in options:
-            words = words[1:]
-            continue
-        assert word in known or (ROOT / word).exists(), word
+@pytest.mark.slow
+def test_the_commands_of_the_page_and_the_gallery(tmp_path):
+    """One dry run for all targets that have the same settings."""
+    page = tmp_path / "report.html"
+    assert cli.main(["report", "--scale", "photographs", "--out", str(page)]) == 0
+    text = html.unescape(page.read_text()) + (ROOT / "docs" / "gallery.md").read_text()
+    calls = {}
+    for line in re.findall(r"python3 reproduce\.py ([^<`\n]*)", text):
+        if cli.insert_reproduce(words := shlex.split(line)) == words:
+            cli.parser().parse_args(words)
+        else:
+            targets, _, settings = line.partition("--config")
+            calls.setdefault((settings, "check" in words), set()).update(targets.split())
+    assert len(calls) >= 3
+    for number, ((settings, _), targets) in enumerate(calls.items()):
+        plan_call([*targets, "--config", *shlex.split(settings)], tmp_path / str(number))
 
 
 def test_enough_commands_were_found() -> None:
     assert len(CASES) > 40
-    assert {"README.md", "tracking.md", "cluster.md", "install.md"} <= {page for page, _ in CASES}
+    assert {"README.md", "tracking.md", "cluster.md", "install.md"} <= {*CASES.values()}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)

@@ -83,9 +83,9 @@ def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("content", "says"),
     [
-        ("item,row\n", "acid.csv: no published values: must have the columns .*, and lacks column,value"),
-        (f"{','.join(published.COLUMNS)}\n{GOOD}²\n".encode("cp1252"), "no text in UTF-8; save it as 'CSV UTF-8'"),
-        (f"{','.join(published.COLUMNS)}\n" + GOOD.replace("94.50", '"1,234"'), "line 2: 1,234 may have decimals"),
+        ("item,row\n", "acid.csv: no published values: .*, and lacks column,value"),
+        (f"{','.join(published.COLUMNS)}\n{GOOD}²\n".encode("cp1252"), "CSV UTF-8"),
+        (f"{','.join(published.COLUMNS)}\n" + GOOD.replace("94.50", '"1,234"'), "line 2: value = '1,234'"),
     ],
 )
 def test_a_file_that_may_mean_two_things_is_refused(

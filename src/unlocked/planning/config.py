@@ -11,17 +11,14 @@ from __future__ import annotations
 import copy
 import difflib
 import functools
-import itertools
 import json
 import pickle
 import re
-from collections import Counter
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-import yaml
 from omegaconf import DictConfig, OmegaConf
 from omegaconf.errors import OmegaConfBaseException
 
@@ -43,12 +40,6 @@ ROOT = paths.ROOT
 CONFIGS = ROOT / "configs"
 SCALES = ("quick", "reduced", "photographs", "gpu", "paper")  # shipped scales, in the order in which they are shown
 LAST = re.compile(r"\$\{([\w.]+)\[-1\]\}")  # ${scale.acid.workers[-1]}, which OmegaConf before 2.4 cannot resolve
-
-
-
-
-
-
 
 
 def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
