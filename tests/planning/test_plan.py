@@ -245,7 +245,6 @@ REFUSED = {
     "acid.items.figure_99.title=x": ["acid.items = 'figure_99'", "must be one of figure_"],
     "acid.items.figure_1.kind=movie": ["figure_1.kind = 'movie'", "table"],
     "acid.items.figure_1.colour=red": ["figure_1", "colour"],
-    "acid.items.figure_1.build=unlocked.nowhere.draw": ["figure_1.build", "unlocked.nowhere.draw"],
     "acid.items.figure_1.panels={sideways: [x]}": ["panels = 'sideways'", "over_epochs"],
     "acid.items.figure_1.needs=[{grid: {workrs: 4}}]": ["workrs", "Acid"],
     "acid.items.figure_1.needs=[{grid: {method: allreduce, graph: ring}}]": ["graph = 'ring'", "AllReduce"],

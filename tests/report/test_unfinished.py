@@ -11,10 +11,10 @@ from comparison import of_other_code
 from unlocked import cli
 from unlocked.planning import _shipped
 from unlocked.planning._selection import select_cells
+from unlocked.planning._shipped import read_packed_ids
 from unlocked.planning.plan import Plan
 from unlocked.report import _cells, build, gallery, html, runs_table
 from unlocked.report.sources import FIGURES, Sources, show
-from unlocked.store import archive
 from unlocked.store.catalogue import Catalogue
 from unlocked.tracking import reports
 from unlocked.training import runner
@@ -121,7 +121,7 @@ def test_shipping_adds_files_and_rewrites_no_archive(sources, runs, monkeypatch,
     for _ in range(2):
         runs_table.write(replace(sources), table)
     assert sources.shipped_runs.read_bytes() == first
-    assert [archive.list_ids(path) for path in sources.catalogue.list_packs()[1:]] == [{runs[1].id}]
+    assert [read_packed_ids(path) for path in sources.catalogue.list_packs()[1:]] == [{runs[1].id}]
     assert sorted(pd.read_csv(table)["status"]) == ["completed", "completed", "unfinished"]
     fresh = replace(sources, results=tmp_path / "fresh")
     assert [one.run_id for one in fresh.finished] == [runs[0].id, runs[1].id]

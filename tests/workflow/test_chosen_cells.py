@@ -19,6 +19,7 @@ from unlocked.items.agreement import measure_agreement
 from unlocked.items.cell import matches
 from unlocked.planning import migrations
 from unlocked.planning._selection import select_cells
+from unlocked.planning._shipped import read_packed_ids
 from unlocked.planning.config import SCALES
 from unlocked.planning.plan import Plan
 from unlocked.report import build, redraw, runs_table
@@ -343,7 +344,7 @@ def test_the_listed_command_trains_one_cell(tmp_path, results, pretend, monkeypa
     assert [trained.run_id] == row["missing"]
     ours = f"{100 * trained.test_accuracy:.1f}"
     assert re.search(rf"93.7 ± 0.3 +{ours} ", done.stdout)
-    assert len(pd.read_csv(table)) == len(archive.list_ids(table.with_suffix(".zip"))) == 2
+    assert len(pd.read_csv(table)) == len(read_packed_ids(table.with_suffix(".zip"))) == 2
     assert " 12.3" in (table.parent / "acid" / "table_4.md").read_text()
 
 

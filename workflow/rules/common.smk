@@ -26,7 +26,7 @@ allocator.collect_seldom()
 with errors_as_one_line():
     from unlocked import revision
     from unlocked.papers import PAPERS
-    from unlocked.planning._shipped import OWN, list_packs, list_tables
+    from unlocked.planning._shipped import OWN
     from unlocked.planning.resources import estimate_job
     from unlocked.workflow.choice import GROUPS, can_use_threads, choose_work, list_items, list_waiting
     from unlocked.workflow.setup import read_setup
@@ -252,12 +252,13 @@ def records_of(name):
 def list_item_packs(item, wildcards):
     """Return the packs from which an item takes runs that are not trained here."""
     packed = SETUP.catalogue.packed.keys() - SETUP.catalogue.recorded - get_choice().runs.keys()
-    tables = [] if packed.isdisjoint(item.possible_runs) else list_tables(SETUP.figures, PLAN.scale)
-    return [str(pack) for table in tables for pack in list_packs(table)]
+    return [] if packed.isdisjoint(item.possible_runs) else list(map(str, SETUP.catalogue.list_packs()))
 
 
 def get_drawing_module(item):
-    return str(paths.PACKAGE.parent.joinpath(*item.config.build.split(".")[:-1]).with_suffix(".py"))
+    """Return the file of an item's function, unless that is outside of this package."""
+    path = paths.PACKAGE.parent.joinpath(*item.config.build.split(".")[:-1]).with_suffix(".py")
+    return [str(path)] if path.is_file() else []
 
 
 def format_cells(item, wildcards, output):

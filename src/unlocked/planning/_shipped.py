@@ -63,19 +63,14 @@ def is_shipped(figures: Path, scale: Scale) -> bool:
 
 def read_seconds(table: Path) -> Mapping[str, float]:
     """Return the finished runs of such a table with the seconds that each took on a CPU, or 0; none without a file."""
-    return _read_runs(table.absolute(), table.stat().st_mtime_ns)[0] if table.is_file() else {}
-
-
-def read_unfinished(table: Path) -> Mapping[str, int]:
-    """Return the unfinished runs of such a table with their gradients so far."""
-    return _read_runs(table.absolute(), table.stat().st_mtime_ns)[1]
+    return _read_seconds(table.absolute(), table.stat().st_mtime_ns) if table.is_file() else {}
 
 
 @functools.lru_cache(maxsize=4)
-def _read_runs(table: Path, _changed: int) -> tuple[dict[str, float], dict[str, int]]:
-    rows = [
-        row for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients"))
-    ]
-    unfinished = {row["run"]: int(float(row["gradients"])) for row in rows if row.get("status") == UNFINISHED}
-    on_cpu = {row["run"]: float(row["seconds"] or 0) for row in rows if row.get("device", "cpu") == "cpu"}
-    return {row["run"]: on_cpu.get(row["run"], 0.0) for row in rows if row["run"] not in unfinished}, unfinished
+def _read_seconds(table: Path, _changed: int) -> dict[str, float]:
+    rows = (row for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds",)))
+    return {
+        row["run"]: float(row["seconds"] or 0) if row.get("device", "cpu") == "cpu" else 0.0
+        for row in rows
+        if row.get("status") != UNFINISHED
+    }

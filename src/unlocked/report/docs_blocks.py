@@ -22,7 +22,7 @@ from unlocked.items.agreement import correlate_ranks, list_orderings
 from unlocked.items.context import data_titles
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
-from unlocked.planning._shipped import PARTIAL
+from unlocked.planning._shipped import PARTIAL, read_packed_ids
 from unlocked.planning.config import CONFIGS, read_yaml
 from unlocked.planning.plan import Plan
 from unlocked.report import _check_report, _full_size, _ring, costs, headline
@@ -30,7 +30,6 @@ from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
 from unlocked.report.headline import Comparison
 from unlocked.report.markdown import format_table
 from unlocked.report.sources import Sources
-from unlocked.store import archive
 
 Scales = Mapping[str, Sources]  # the shipped results, by scale
 Part = dict[str, Any]  # of a claim, from `claims.by_claim`
@@ -308,7 +307,7 @@ def write_costs(scales: Scales, scale: str) -> str:
 def write_histories(scales: Scales, scale: str) -> str:
     """Return the targets of a scale for which the histories of all runs are shipped."""
     sources = scales[scale]
-    known = set().union(*map(archive.list_ids, sources.catalogue.list_packs()))
+    known = set().union(*map(read_packed_ids, sources.catalogue.list_packs()))
     lines = ["| target | |", "|---|---|"]
     for paper in PAPERS:
         names = [f"`{item.id}`" for item in sources.items(paper) if item.runs and known.issuperset(item.runs)]

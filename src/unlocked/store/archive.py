@@ -114,12 +114,6 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
             yield json.loads(line), histories.take(rows)
 
 
-def list_ids(path: Path) -> set[str]:
-    """Return the ids of the runs in such a file, without reading their histories."""
-    with zipfile.ZipFile(path) as archive:
-        return {json.loads(line)["summary"]["run_id"] for line in archive.read(SETTINGS).splitlines()[1:]}
-
-
 def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Record]:
     """Yield the records of the `wanted` runs that the file contains; none if there is no file.
 

@@ -194,10 +194,7 @@ def _list_packed(setup: Setup, scope: Sequence[Item], names: set[str]) -> set[st
         packed -= {name for name in packed & shipped.keys() if plan.possible_runs[name].paper in edited}
     drawn_anew = (item for item in scope if plan.overrides or not was_shipped(item, plan.scale.name))
     if curves := packed & {name for item in drawn_anew if not item.cells for name in item.runs}:
-        packs = (
-            pack for table in _shipped.list_tables(setup.figures, plan.scale) for pack in _shipped.list_packs(table)
-        )
-        packed -= curves.difference(*map(_shipped.read_packed_ids, packs))
+        packed -= curves.difference(*map(_shipped.read_packed_ids, setup.catalogue.list_packs()))
     return packed
 
 
