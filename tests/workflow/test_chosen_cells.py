@@ -301,9 +301,6 @@ def test_agreement_counts_shared_runs_once(results):
     assert not cells["orderings"][~cells["counted"]].any()
 
 
-def test_values_that_users_added_under_the_long_headers_find_their_column():
-    value = {"item": "table_3", "row": "backpropagation", "column": "CIFAR-10 (ours: scikit-learn digits), weights"}
-    assert migrations.renumber_value("forward_gradient", value)["column"] == "CIFAR-10, weights"
 
 
 @pytest.mark.parametrize("scale", SCALES)

@@ -46,7 +46,7 @@ def test_what_is_unusual_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(doctor, "SHARED", tmp_path)
     monkeypatch.setattr(doctor.shutil, "disk_usage", lambda _: SimpleNamespace(total=64e6))
     monkeypatch.setattr(doctor.paths, "SOURCE", tmp_path)
-    monkeypatch.setattr(doctor.source_index, "git", lambda *_: None)
+    monkeypatch.setattr(doctor.provenance, "run_git", lambda *_: None)
     monkeypatch.setattr(doctor.os, "getuid", lambda: -1)
     monkeypatch.setattr(doctor.os, "access", lambda *_: False)
     monkeypatch.setenv("HOME", str(tmp_path / doctor.paths.HOME))

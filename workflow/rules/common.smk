@@ -211,7 +211,7 @@ def list_marks(item):
     an item with runs to train needs it, because missing inputs alone start no job. It takes the listing of `cells`.
     """
     marks = {"drawn": f".snakemake/drawn/{revision.digest(str(SETUP.figures))}/{SCALE}/{item.name}"}
-    if SETUP.is_limited or WAITING & {*item.runs, *SETUP.catalogue.recorded.intersection(item.possible_runs)}:
+    if SETUP.is_limited or WAITING.intersection(list_own_runs(item)):
         marks["due"] = f"{CALL_FOLDER}/{item.name}.txt"
     return marks
 
@@ -230,8 +230,18 @@ def list_outputs(target, wildcards=None):
     return files + list_goals(name for name in choice.runs if name in names)
 
 
+def list_own_runs(item):
+    """Return the runs that an item asks for: those of the plan, and its other cells that have a record."""
+    return [name for name in item.possible_runs if name in item.runs or name in SETUP.catalogue.recorded]
+
+
+def list_shown_runs(item):
+    """Return the runs for which an item waits. It also shows the cells that the call trains for another reason."""
+    return item.possible_runs if get_choice().is_exact or SETUP.is_limited else list_own_runs(item)
+
+
 def list_records(item, wildcards=None):
-    return list_goals(item.possible_runs)
+    return list_goals(list_shown_runs(item))
 
 
 def records_of(name):
@@ -240,7 +250,7 @@ def records_of(name):
 
     def list_inputs(wildcards):
         trained = () if SETUP.pauses else get_choice().runs
-        runs = [run for run in item.possible_runs if run in trained or SETUP.catalogue.is_valid(run)]
+        runs = [run for run in list_shown_runs(item) if run in trained or SETUP.catalogue.is_valid(run)]
         return {
             "records": [str(SETUP.catalogue.folder(run) / "summary.json") for run in runs],
             "item": [*SETUP.list_files(item).values(), *list_marks(item).values()],

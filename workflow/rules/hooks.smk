@@ -36,21 +36,16 @@ def start_call():
     is_ours = Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile"
     is_brief = is_ours and setup.settings.log == "brief" and not workflow.output_settings.verbose
     STATE["progress"] = Progress(workflow, setup, get_choice().runs, is_brief)
-    show_choice(STATE["progress"].runs.values())
-
-
-def show_choice(trained):
-    """Print the notes on the choice; with a path among the targets, the jobs may be only a part of it."""
-    *notes, total = get_choice().notes or [""]
-    for line in filter(None, [*notes, total if {*trained} >= {*get_choice().runs} else ""]):
+    for line in get_choice().notes:
         say(line)
 
 
 @atexit.register
 def show_dry_run():
     """Snakemake calls no hook in a dry run."""
-    if workflow.dryrun and get_choice.cache_info().currsize and workflow.dag is not None:
-        show_choice(job.wildcards.get("run") for job in workflow.dag.jobs)
+    if workflow.dryrun and get_choice.cache_info().currsize:
+        for line in get_choice().notes:
+            say(line)
 
 
 def end_call():

@@ -41,6 +41,7 @@ class Choice:
     cells: Sequence[Selected] = ()  # what `cells` selects
     threads: int = 1  # of long runs, which share the cores that would be idle
     notes: Sequence[str] = ()  # lines for the user
+    is_exact: bool = True  # false if a target is a path or another workflow's, which needs only some of the runs
 
 
 def list_items(plan: Plan, target: str) -> list[Item]:
@@ -84,10 +85,11 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
     threads = 1 if "threads" in plan.runtime else min(cores // max(1, len(runs)), MOST_THREADS) or 1
     if threads > 1 and any(can_use_threads(plan, name) for name in runs):
         notes.append(f"long runs get threads={threads}, the idle cores; that changes rounding, and threads=1 does not")
-    if runs:
+    is_exact = bool(cells) or all(target in (*plan.items, *GROUPS, *OF_EVERYTHING) for target in targets)
+    if runs and is_exact:
         later = f"; {len(waiting) - len(runs)} more are left for the next call" if len(waiting) > len(runs) else ""
         notes.append(f"{plural(len(runs), 'run')} to train, {at_once} at a time: roughly {human_time(duration)}{later}")
-    return Choice(runs, _list_drawn(catalogue, scope, cells, runs), selected, threads, notes)
+    return Choice(runs, _list_drawn(catalogue, scope, cells, runs), selected, threads, notes, is_exact)
 
 
 def list_waiting(setup: Setup) -> set[str]:

@@ -103,7 +103,7 @@ class Setup:
                 parts.append((name, self.plan.possible_runs[name].code))
             else:
                 parts.append((self.catalogue.has_result(name), self.catalogue.unfinished.get(name)))
-        return revision.digest(repr(parts))
+        return revision.digest(repr(parts), self.settings.results)
 
 
 def read_setup(values: Mapping[str, Any]) -> Setup:
