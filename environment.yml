@@ -44,7 +44,6 @@ dependencies:
       - fonttools==4.68.0
       - frozenlist==1.8.0
       - fsspec==2026.9.0
-      - fvcore==0.1.5.post20221221
       - gitdb==4.0.12
       - gitpython==3.2.1
       - googleapis-common-protos==1.76.0
@@ -62,7 +61,6 @@ dependencies:
       - idna==3.20
       - immutables==0.21
       - iniconfig==2.3.1
-      - iopath==0.1.10
       - jinja2==3.1.6
       - joblib==1.6.0
       - jsonschema==4.26.0
@@ -119,7 +117,6 @@ dependencies:
       - pillow==13.0.0
       - platformdirs==4.14.7
       - pluggy==1.7.0
-      - portalocker==4.4.2
       - pre-commit==4.7.0
       - propcache==0.5.4
       - protobuf==7.36.2
@@ -171,7 +168,6 @@ dependencies:
       - sympy==1.14.0
       - tabulate==0.10.0
       - tenacity==9.2.1
-      - termcolor==3.3.0
       - threadpoolctl==3.8.0
       - throttler==1.2.3
       - timm==1.0.32
@@ -198,6 +194,5 @@ dependencies:
       - wandb-workspaces==0.4.13
       - wrapt==2.5.2
       - xxhash==4.1.0
-      - yacs==0.1.8
       - yarl==1.25.1
       - yte==1.9.4

@@ -17,7 +17,6 @@ from unlocked.analysis import claims
 from unlocked.errors import SettingError
 from unlocked.items.agreement import measure_agreement
 from unlocked.items.cell import matches
-from unlocked.planning import migrations
 from unlocked.planning._selection import select_cells
 from unlocked.planning._shipped import read_packed_ids
 from unlocked.planning.config import SCALES
@@ -299,8 +298,6 @@ def test_agreement_counts_shared_runs_once(results):
     trained = [cell.runs for cell in item.cells if cell.runs]
     assert cells["counted"].sum() == len({*trained}) < len(trained)
     assert not cells["orderings"][~cells["counted"]].any()
-
-
 
 
 @pytest.mark.parametrize("scale", SCALES)

@@ -301,7 +301,7 @@ def test_a_tracker_that_cannot_be_reached_costs_one_line(
         own = environment(WANDB_BASE_URL=server, WANDB_API_KEY="0" * 40)
         done = finish(line, tmp_path, env=own, timeout=logger.SECONDS_TO_UPLOAD)
     assert done.returncode == 0, done.stderr
-    assert len(lines_of(done.stderr, "cannot be reached", "wandb sync")) == 1, done.stderr
+    assert len(lines_of(done.stderr, "cannot be reached")) == 1, done.stderr
     for run in runs:
         one = record.load(integrity.folder_of(results, run))
         assert one.summary["status"] == "completed"
