@@ -142,7 +142,7 @@ def summary_of(name: str, row: dict[str, Any]) -> dict[str, Any]:
 def plan_nothing(scale: str, runtime: Mapping[str, Any]) -> Plan:
     """Return an empty plan for a scale that only run files name."""
     plan = Plan("quick", runtime=runtime, only=[])
-    plan.scale = replace(plan.scale, head=replace(plan.scale.head, name=scale))
+    vars(plan.scale.head)["name"] = scale  # which need not be fit for the name of a scale's file
     return plan
 
 
