@@ -341,9 +341,10 @@ class Sources:
         folder = self.results / self.plan.scale.name / "final_values"
         empty = pd.DataFrame(columns=list(record.HISTORY))
         rows = self.shipped_table.filter(rest, axis="index").to_dict("index")
-        return known | {
+        known |= {
             name: record.Record(folder / name, rest[name], empty, summary_of(name, row)) for name, row in rows.items()
         }
+        return {name: known[name] for name in (*self.plan.runs, *known) if name in known}
 
     def planned_but(self, records: Iterable[record.Record]) -> dict[str, Run]:
         """Return the planned runs other than those of `records`, by id."""

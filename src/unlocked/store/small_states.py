@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any
 
 import torch
 from torch import Tensor
 from torch.utils._pytree import tree_map_only
 
+from unlocked.vision.data import images
 from unlocked.vision.data.splits import Dataset, Split
 
 
@@ -47,12 +47,6 @@ def hash_unordered(data: Dataset) -> str:
 
     Copies of a data set often differ only in that. It changes the bits of a run, which a small state has lost anyway.
     """
-    sha = hashlib.sha256()
-    for split in (data.train, data.test):
-        if not isinstance(split, Split):  # its files are not read in advance
-            return data.checksum
-        images, labels = split.contents()
-        sha.update(str(images.shape).encode())
-        digests = (hashlib.sha256(image.tobytes()).hexdigest() for image in images)
-        sha.update(str(sorted(zip(labels.tolist(), digests, strict=True))).encode())
-    return sha.hexdigest()
+    if isinstance(data.train, Split) and isinstance(data.test, Split):
+        return images.hash_unordered([data.train.contents(), data.test.contents()])
+    return data.checksum  # its files are not read in advance

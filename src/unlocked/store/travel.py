@@ -71,11 +71,12 @@ def _read_finished(folder: Path) -> Version:
     return Version(one)
 
 
-def _read_folder(folder: Path, run: Run | None, problems: list[str]) -> list[Version]:
-    """Return the intact versions of a run on disk, and add to `problems` what is lost without the others."""
+def _read_folder(folder: Path, run: Run | None) -> tuple[list[Version], list[str]]:
+    """Return the intact versions of a run on disk, and a line for each piece of work that they lack."""
     versions: list[Version] = []
+    problems = []
     is_repeated = integrity.is_rejected(folder) and checkpoints.list_saved(folder)
-    if any(folder.glob("*")) and not is_repeated:
+    if any((folder / name).exists() for name in ("summary.json", *integrity.FILES)) and not is_repeated:
         try:
             versions.append(_read_finished(folder))
             if (folder / WEIGHTS).exists() and not versions[0].file:
@@ -90,9 +91,9 @@ def _read_folder(folder: Path, run: Run | None, problems: list[str]) -> list[Ver
             continue
         if not any(better.covers(version) for better in versions) and checkpoints.is_intact(saved.path):
             versions.append(version)
-    if not versions and checkpoints.list_checkpoints(folder):
-        problems.append(f"{folder.name} has no checkpoint that can be packed")
-    return versions
+    if not (versions or problems):
+        problems.append(f"{folder} has no intact checkpoint")
+    return versions, problems
 
 
 def _read_pack(packed: zipfile.ZipFile, path: Path, results: Path) -> list[Version]:
@@ -140,7 +141,9 @@ def pack_runs(
         with suppress(OSError), try_lock(folder) as is_mine:  # the results may be read-only
             if is_mine:
                 record.finish_replacing(folder)
-        here += _read_folder(folder, planned.get(folder.name), problems)
+        intact, lacking = _read_folder(folder, planned.get(folder.name))
+        here += intact
+        problems += lacking
     if not here:
         raise DataError(f"nothing was packed: {'; '.join(problems)}")
     with ExitStack() as stack:
@@ -271,7 +274,7 @@ def _restore_state(version: Version) -> str:
     for path in checkpoints.list_checkpoints(one.folder) if version.file else ():
         if not checkpoints.is_intact(path):
             integrity.set_aside(path, "its content is not what was written")
-    better = [here for here in _read_folder(one.folder, one.run, []) if here.covers(version)]
+    better = [here for here in _read_folder(one.folder, one.run)[0] if here.covers(version)]
     if any(not here.record.unfinished for here in better) and not integrity.is_rejected(one.folder):
         return ""
     if version.file is None:
