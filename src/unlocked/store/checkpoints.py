@@ -26,6 +26,7 @@ from unlocked.store import images, integrity, migrations
 
 PARTIAL = ".partial"
 KEPT = ".kept"
+UNNAMED = "checkpoint.new"  # one that is being written or deleted
 RESTARTS = "does not continue"  # in every line about a checkpoint that is not used
 BESIDE = "ours (published),"  # in every line that compares a training with the paper's curves
 CUT_SHORT = "reached the deadline in an evaluation"
@@ -132,11 +133,12 @@ def discard_checkpoints(working: Path, but: Path | None = None) -> None:
     They are emptied first, because a Google Drive keeps deleted files in its bin, where they count as used space.
     """
     spared = (but, locate_progress(but)) if but else ()
-    for path in (*working.glob("checkpoint*"), *working.glob("progress-*")):
+    for path in (*working.glob(UNNAMED), *working.glob("checkpoint-*"), *working.glob("progress-*")):
         if path not in spared:
-            if path.is_file() and not path.is_symlink() and path.stat().st_nlink == 1:  # else a backup shares it
-                os.truncate(path, 0)
-            path.unlink()
+            gone = path.replace(working / UNNAMED)  # so that a kill leaves no empty checkpoint
+            if gone.is_file() and not gone.is_symlink() and gone.stat().st_nlink == 1:  # else a backup shares it
+                os.truncate(gone, 0)
+            gone.unlink()
 
 
 def explain_unused(saved: Saved, run: Run, other_images: bool = False) -> str:

@@ -103,7 +103,7 @@ def explain_storage_errors(folder: Path) -> Iterator[None]:
         if (failure := storage_error(error, folder.parent)) is None:
             raise
         with suppress(OSError):  # incomplete; the previous checkpoint is intact, and the log needs the space
-            (record.partial_folder(folder) / "checkpoint.new").unlink(missing_ok=True)
+            (record.partial_folder(folder) / checkpoints.UNNAMED).unlink(missing_ok=True)
         raise failure from error
 
 
