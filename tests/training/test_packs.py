@@ -108,10 +108,11 @@ def test_of_two_calls_at_once_the_slower_overwrites_nothing(pack, results, tmp_p
     assert [one.run_id for one in archive.read_as_trained(tmp_path / "mine.zip", results)] == [other.name]
 
 
-def test_a_checkpoint_that_goes_while_it_is_packed_fails_the_pack(pack, results, tmp_path, monkeypatch):
+@pytest.mark.parametrize(("module", "name"), [(archive, "pack"), (record, "load_unfinished")])
+def test_a_checkpoint_that_goes_while_it_is_packed_fails_the_pack(module, name, pack, results, tmp_path, monkeypatch):
     working = record.partial_folder(train(results, until=1))
-    write = archive.pack
-    monkeypatch.setattr(archive, "pack", lambda *words: (checkpoints.discard_checkpoints(working), write(*words)))
+    usual = getattr(module, name)
+    monkeypatch.setattr(module, name, lambda *words: (usual(*words), checkpoints.discard_checkpoints(working))[0])
     with pytest.raises(DataError, match="again"):
         pack(results)
     assert not (tmp_path / "mine.zip").exists()

@@ -318,15 +318,10 @@ class Sources:
         """Second trainings of runs that were shipped without their histories, by id.
 
         Another processor rounded them differently, so they supply curves but count in no table, figure or verdict.
-        Their folders are not those of records, so that their W&B runs never pass for those of a later training.
         """
-        scale = self.plan.scale.name
-        found = archive.read_records(
-            self.found(f"retrained/{scale}.zip"),
-            self.results,
-            self.planned_but([*self.finished, *self.on_disk.values()]),
-        )
-        return {one.run_id: replace(one, folder=self.results / scale / "retrained" / one.run_id) for one in found}
+        path = self.found(f"retrained/{self.plan.scale.name}.zip")
+        lacking = self.planned_but([*self.finished, *self.on_disk.values()])
+        return {one.run_id: one for one in archive.read_records(path, self.results, lacking)}
 
     @cached_property
     def mirrored(self) -> dict[str, record.Record]:
@@ -338,12 +333,9 @@ class Sources:
         unfinished = {one.run_id: one for one in self.load_unfinished(self.plan.runs)}
         known = self.retrained | self.on_disk | packed | unfinished
         rest = self.planned_but(known.values())
-        folder = self.results / self.plan.scale.name / "final_values"
         empty = pd.DataFrame(columns=list(record.HISTORY))
-        rows = self.shipped_table.filter(rest, axis="index").to_dict("index")
-        known |= {
-            name: record.Record(folder / name, rest[name], empty, summary_of(name, row)) for name, row in rows.items()
-        }
+        for name, row in self.shipped_table.filter(rest, axis="index").to_dict("index").items():
+            known[name] = record.Record(self.catalogue.folder(name), rest[name], empty, summary_of(name, row))
         return {name: known[name] for name in (*self.plan.runs, *known) if name in known}
 
     def planned_but(self, records: Iterable[record.Record]) -> dict[str, Run]:

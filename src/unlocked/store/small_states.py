@@ -48,5 +48,6 @@ def hash_unordered(data: Dataset) -> str:
     Copies of a data set often differ only in that. It changes the bits of a run, which a small state has lost anyway.
     """
     if isinstance(data.train, Split) and isinstance(data.test, Split):
-        return images.hash_unordered([data.train.contents(), data.test.contents()])
+        parts = (data.train.contents(), data.test.contents())
+        return images.hash_unordered((pixels, labels) for pixels, labels in parts)
     return data.checksum  # its files are not read in advance

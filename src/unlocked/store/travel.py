@@ -32,6 +32,7 @@ RESTORED = "restored"
 CONTINUABLE = "unfinished, to go on with"
 BUSY = "left out, being trained here"
 SMALL_STATE = "state.pt"  # a small checkpoint whose `rows` is only their number, since the pack has the history
+_HAS_GONE_ON = "has gone on training meanwhile: run the command again"
 _FILE = re.compile(rf"checkpoint-[0-9a-f]{{32}}\.pt|{re.escape(SMALL_STATE)}|{re.escape(WEIGHTS)}")
 
 
@@ -141,7 +142,10 @@ def pack_runs(
         with suppress(OSError), try_lock(folder) as is_mine:  # the results may be read-only
             if is_mine:
                 record.finish_replacing(folder)
-        intact, lacking = _read_folder(folder, planned.get(folder.name))
+        try:
+            intact, lacking = _read_folder(folder, planned.get(folder.name))
+        except FileNotFoundError:
+            raise DataError(f"{folder.name} {_HAS_GONE_ON}") from None
         here += intact
         problems += lacking
     if not here:
@@ -192,7 +196,7 @@ def _write_pack(versions: list[Version], path: Path, small: bool) -> None:
                 with source.open("rb") as reader, packed.open(f"{key}/{source.name}", "w", force_zip64=True) as writer:
                     shutil.copyfileobj(reader, writer)
             if isinstance(file, Path) and not (file.exists() and file.stat().st_size == version.size):
-                raise DataError(f"{version.record.run_id} has gone on training meanwhile: run the command again")
+                raise DataError(f"{version.record.run_id} {_HAS_GONE_ON}")
     integrity.flush(path)
 
 

@@ -145,11 +145,15 @@ class Recorder:
     def _add(self, measured: Measurement, is_evaluated: bool) -> None:
         rows = to_rows(measured, self.seconds)
         self.rows += rows
-        self._mirror.send(self.rows, self.resumed > 0)
+        self._mirror_rows()
         text = " ".join(f"{row['metric']}={row['value']:.4g}" for row in rows if row["index"] < 0)
         print(f"{self.folder.name} {measured.step}/{self.total} {text}", flush=True)
         for line in self._commentary.list_lines(self.rows, is_evaluated) if self._commentary else ():
             print(f"{self.folder.name} {line}", flush=True)
+
+    def _mirror_rows(self) -> None:
+        if self.rows:  # some runs measure nothing before their first step
+            self._mirror.send(self.rows, self.resumed > 0)
 
     def summarise(self, status: str, counts: Mapping[str, Any]) -> dict[str, Any]:
         """Return the summary of the record. An unfinished run has no final metrics."""
@@ -186,7 +190,7 @@ class Recorder:
         reason = reason or _compare_with_guessing(self.rows, self.run, fewest=1)
         summary = self.summarise(status, counts) | ({"reason": reason} if reason else {})
         record.write(self.folder, self.run, pd.DataFrame(self.rows, columns=list(record.HISTORY)), summary)
-        self._mirror.send(self.rows, self.resumed > 0)  # needed if a resumed run diverges before its next evaluation
+        self._mirror_rows()  # needed if a resumed run diverges before its next evaluation
         self.close(0, {"status": status, **summary["metrics"]})
 
     def close(self, exit_code: int, final: Mapping[str, Any]) -> None:
