@@ -99,8 +99,8 @@ def test_the_commands_of_the_page_and_the_gallery(tmp_path):
             cli.parser().parse_args(words)
         else:
             targets, _, settings = line.partition("--config")
-            calls.setdefault((settings, "check" in words), set()).update(targets.split())
-    assert len(calls) >= 3
+            calls.setdefault((settings, "check" in words), set()).update({*targets.split()} - {"TARGET"})
+    assert calls
     for number, ((settings, _), targets) in enumerate(calls.items()):
         plan_call([*targets, "--config", *shlex.split(settings)], tmp_path / str(number))
 

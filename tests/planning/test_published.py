@@ -41,8 +41,8 @@ BAD = {
     "with a bad deviation": ("table_4,all-reduce,n = 4,94.5,small,p. 7,yes", ["small"]),
     "nobody knows whether checked": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7,", ["isoformat"]),
     "checked on no date": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7,2024-13-01", ["month"]),
-    "with a cell too few": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7", ["columns item,row"]),
-    "with a cell too many": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7,yes,really", ["columns item,row"]),
+    "with a cell too few": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7", ["6 cells", "7 columns"]),
+    "with a cell too many": ("table_4,all-reduce,n = 4,94.5,0.1,p. 7,yes,really", ["8 cells", "7 columns"]),
 }
 
 

@@ -21,6 +21,7 @@ from unlocked.report import build as builds
 from unlocked.report import redraw, runs_table
 from unlocked.report.sources import FIGURES
 from unlocked.store.archive import pack, read
+from unlocked.store.catalogue import was_shipped
 from unlocked.workflow.choice import choose_work
 from unlocked.workflow.setup import read_setup
 
@@ -118,13 +119,17 @@ def test_a_shipped_scale_is_drawn_without_training(scale, monkeypatch):
     """Unless it is wanted again, or the code that trains was edited."""
     setup = read_setup({"scale": scale})
     choice = choose_work(setup)
-    assert not choice.runs
+    shipped = {name for name, item in setup.plan.default_items.items() if was_shipped(item, scale)}
+    unshipped = setup.plan.default_items.keys() - shipped  # figures of `reduced` whose runs lack their histories
+    assert choice.runs.keys() <= {name for item in unshipped for name in setup.plan.item(item).runs}
+    assert scale == "reduced" or not choice.runs
     assert {*choice.items} == {*setup.plan.default_items}
-    assert {*choice.items} <= {*choose_work(read_setup({"scale": scale, "reuse": "shipped"})).items}
+    assert shipped <= {*choose_work(read_setup({"scale": scale, "reuse": "shipped"})).items}
     again = choose_work(read_setup({"scale": scale, "again": True})).runs
     assert again.keys() == setup.plan.default_runs.keys()
     monkeypatch.setattr(revision, "find_edits", lambda: {"gossip/momentum.py": "0"})
-    assert choose_work(setup).runs.keys() == {name for name in again if setup.plan.runs[name].paper == "acid"}
+    edited = {name for name in again if setup.plan.runs[name].paper == "acid"}
+    assert choose_work(setup).runs.keys() == edited | choice.runs.keys()
 
 
 def test_runs_without_histories_are_trained_for_a_changed_figure():

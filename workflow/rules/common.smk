@@ -24,6 +24,8 @@ def errors_as_one_line():
 
 allocator.collect_seldom()
 with errors_as_one_line():
+    import fcntl  # Windows lacks it, and gets one line
+
     from unlocked import revision
     from unlocked.papers import PAPERS
     from unlocked.planning._shipped import OWN
@@ -250,7 +252,7 @@ def records_of(name):
 
     def list_inputs(wildcards):
         trained = () if SETUP.pauses else get_choice().runs
-        runs = [run for run in list_shown_runs(item) if run in trained or SETUP.catalogue.is_valid(run)]
+        runs = [run for run in list_own_runs(item) if run in trained or SETUP.catalogue.is_valid(run)]
         return {
             "records": [str(SETUP.catalogue.folder(run) / "summary.json") for run in runs],
             "item": [*SETUP.list_files(item).values(), *list_marks(item).values()],

@@ -7,8 +7,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from filelock import lock_descriptor
-
 from unlocked._utils.console import say
 
 _say_once = functools.cache(say)
@@ -20,6 +18,8 @@ def try_lock(path: Path) -> Iterator[bool]:
 
     On a drive without locks it yields True: a lock file in their place would outlast a machine that vanishes.
     """
+    from filelock import lock_descriptor  # here, as planning may run in a Python that lacks it
+
     (path.parent / "locks").mkdir(parents=True, exist_ok=True)
     with (path.parent / "locks" / path.name).open("a") as file:
         try:

@@ -279,6 +279,8 @@ def _note_results(setup: Setup, wanted: set[str], waiting: Sequence[str]) -> lis
     packed = [name for name in wanted.difference(catalogue.recorded, waiting) if catalogue.has_result(name)]
     if packed and not setup.settings.again:
         notes.append(f"shipped or packed earlier: {plural(len(packed), 'run')}; again=true trains them here, too")
+    if (edits := revision.find_edits()) and not setup.settings.again and any(map(catalogue.has_result, waiting)):
+        notes.append(f"{next(iter(edits))} was edited, so shipped runs are trained again; reuse=same_config keeps them")
     if stale := sum(not catalogue.is_valid(name) for name in catalogue.recorded - wanted):
         notes.append(f"made by other code or damaged, and not asked for: {plural(stale, 'record')}")
     paired = {name for item in setup.plan.items.values() for addition in item.additions for name in addition.runs}

@@ -115,7 +115,9 @@ class Progress:
         ended = {name: job for job, name in self.runs.items() if self.shares[job] == 1}
         trained = [name for name in ended if integrity.is_valid(catalogue.folder(name), catalogue.runs[name])]
         drawn = sum(self.shares[job] == 1 for job in self.drawings)
-        parts = [f"trained {plural(len(trained), 'run')} and built {drawn} of {len(self.drawings)} figures and tables"]
+        parts = [f"trained {plural(len(trained), 'run')}"]
+        if self.drawings:
+            parts[0] += f" and built {drawn} of {len(self.drawings)} figures and tables"
         if paused := len(ended) - len(trained):
             parts.append(f"{plural(paused, 'run')} paused or not begun, for a later call")
         if stuck := [name for name in trained if any("does not learn" in line for line in _read_log(ended[name])[-1:])]:
@@ -131,7 +133,8 @@ class Progress:
                 return line.removeprefix("unlocked: ")
         if shutil.disk_usage(integrity.closest_existing(self.setup.results)).free < 2**20:
             return f"{self.setup.results.absolute()} has no space left: free some, and the next call goes on"
-        return f"a job of the rule {job.rule.name} failed, see above; if memory ran out, use fewer --cores"
+        advice = "; if memory ran out, use fewer --cores" if job in self.runs else ""
+        return f"a job of the rule {job.rule.name} failed, see above{advice}"
 
 
 def _ungroup(jobs: Iterable[Any]) -> set[Any]:
