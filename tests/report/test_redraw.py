@@ -126,7 +126,7 @@ def test_a_shipped_scale_is_drawn_without_training(scale, monkeypatch):
     assert {*choice.items} == {*setup.plan.default_items}
     assert shipped <= {*choose_work(read_setup({"scale": scale, "reuse": "shipped"})).items}
     again = choose_work(read_setup({"scale": scale, "again": True})).runs
-    assert again.keys() == setup.plan.default_runs.keys()
+    assert again.keys() == {name for item in setup.plan.default_items.values() for name in item.runs}
     monkeypatch.setattr(revision, "find_edits", lambda: {"gossip/momentum.py": "0"})
     edited = {name for name in again if setup.plan.runs[name].paper == "acid"}
     assert choose_work(setup).runs.keys() == edited | choice.runs.keys()
