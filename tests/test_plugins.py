@@ -18,7 +18,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 from comparison import assert_same_record
-from unlocked import _plugins, cli, registry
+from unlocked import cli, plugins, registry
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, guesses
 from unlocked.gossip import rules
@@ -57,7 +57,7 @@ def forget(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "path", [*sys.path])
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     tables = [getattr(sys.modules[f"unlocked.{module}"], name) for *_, module, name in registry._REGISTRIES]
-    tables += [registry.ORIGINS, _plugins.LOADED, networks.NETWORKS, networks.HEADS]
+    tables += [registry.ORIGINS, plugins.LOADED, networks.NETWORKS, networks.HEADS]
     tables += [*networks.HEADS.values(), *networks.FIRST_LAYERS.values()]
     kept = [dict(table) for table in tables]
 
@@ -514,7 +514,7 @@ def test_what_a_plugin_remembers_starts_anew_and_is_in_the_checkpoint(forget):
     def train(place, *changes, is_new_process=True):
         if is_new_process:
             forget()
-            _plugins.load_plugins("mine.py")
+            plugins.load_plugins("mine.py")
         runs = [config.run_from(FORWARD | own) for own in changes]
         runner.train(runs, Path(place))
         return integrity.folder_of(Path(place), runs[-1])
@@ -548,7 +548,7 @@ def test_preloading_without_the_plugin_does_not_fix_a_runs_code(forget, monkeypa
     ((paper, run),) = list_pairs(plan_of(KINDS[compare][0], compare))
     forget()
     runner.preload(run)
-    _plugins.load_plugins("mine.py")
+    plugins.load_plugins("mine.py")
     assert run.code != paper.code
 
 

@@ -516,7 +516,7 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
         (error if isinstance(error, PLAIN) else storage_error(error, place)) or ""
     ):
         return 2, line
-    from unlocked._plugins import explain_error
+    from unlocked.plugins import explain_error
 
     if line := explain_error(error):
         return 2, line

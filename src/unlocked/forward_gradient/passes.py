@@ -20,8 +20,8 @@ from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.checkpoints import never_reentrant
-from unlocked.vision._pooling import Quarters
 from unlocked.vision.blocks import ResidualBlock
+from unlocked.vision.pooling import Quarters
 from unlocked.vision.predsim import Predsim
 
 Loss = Callable[[Tensor, Any], Tensor]  # (logits, labels) -> mean loss over the batch, a scalar

@@ -22,7 +22,6 @@ from typing import Any
 from omegaconf import DictConfig, OmegaConf
 from omegaconf.errors import OmegaConfBaseException
 
-from unlocked._plugins import load_plugins
 from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked.errors import IdleSetting, SettingError, choose, one_line
@@ -34,6 +33,7 @@ from unlocked.planning.lr_sweep import Cell
 from unlocked.planning.schema import as_list
 from unlocked.planning.yaml_reader import check_yaml
 from unlocked.planning.yaml_reader import read_yaml as read_yaml
+from unlocked.plugins import load_plugins
 from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting, specs
 
 ROOT = paths.ROOT

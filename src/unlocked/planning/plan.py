@@ -17,7 +17,6 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any
 
-from unlocked._plugins import load_plugins
 from unlocked._utils import paths
 from unlocked._utils.console import say
 from unlocked.errors import SettingError, choose
@@ -29,6 +28,7 @@ from unlocked.planning._additions import plan_additions
 from unlocked.planning._item import Item as Item
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
 from unlocked.planning.schema import ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
+from unlocked.plugins import load_plugins
 from unlocked.settings import build, dotted, flatten, inside
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers

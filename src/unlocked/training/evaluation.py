@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from unlocked._plugins import load_plugins
 from unlocked.errors import DataError, choose
 from unlocked.planning import _shipped, gpus
+from unlocked.plugins import load_plugins
 from unlocked.store import archive, catalogue
 from unlocked.store.integrity import WEIGHTS
 from unlocked.store.travel import restore_runs

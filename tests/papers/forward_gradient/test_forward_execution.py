@@ -11,7 +11,7 @@ import torch
 from forward_gradient.conftest import Net, small_net
 from papers.forward_gradient.runs import advance, fresh, parameters
 from unlocked.vision import auxiliary
-from unlocked.vision._pooling import Quarters, speed_up_pooling_
+from unlocked.vision.pooling import Quarters, speed_up_pooling_
 
 # Relative errors of all gradients concatenated. On this net backpropagation in bfloat16, which has 8 bits of precision,
 # has itself an error of 0.09. After two steps on batches of 16, where BatchNorm amplifies errors, the changes of the

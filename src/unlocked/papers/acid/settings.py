@@ -354,7 +354,7 @@ class Acid(Momentum, Baseline):
 class RuleRun(Baseline):
     """Gossip by a registered rule in virtual time."""
 
-    trainer: ClassVar[str] = "unlocked.papers.acid._rules._RuleTraining"
+    trainer: ClassVar[str] = "unlocked.papers.acid.rule_training.RuleTraining"
     method: str = setting("baseline", "the rule", names=rules.RULES)
     options: tuple[str, ...] = setting((), "arguments of the rule, each set like `options.beta=0.5`", later=True)
 

@@ -19,9 +19,9 @@ from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.passes import copy_if_modified
 from unlocked.papers.forward_gradient.settings import ForwardRun, Trained
 from unlocked.vision import auxiliary, blocks, evaluate
-from unlocked.vision._pooling import speed_up_pooling_
 from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
 from unlocked.vision.module_state import copy_module
+from unlocked.vision.pooling import speed_up_pooling_
 
 EVALUATION_BATCH = 500
 

@@ -20,7 +20,7 @@ from multiprocessing.process import BaseProcess
 
 import torch.distributed as dist
 
-from unlocked import _plugins
+from unlocked import plugins
 from unlocked.errors import MachineError, one_line
 from unlocked.gossip.distributed import wire
 from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, START_SECONDS, Channel
@@ -44,7 +44,7 @@ def main(sock: socket.socket, run: ProcessRun, data: Dataset, plugins: Iterable[
     """Be a worker that `start_workers` has started."""
     ignore_stops()
     for plugin in plugins:
-        _plugins.load_plugins(plugin)
+        plugins.load_plugins(plugin)
     serve(Channel(sock), lambda _: (run, data))
 
 
@@ -64,7 +64,7 @@ def start_workers(
         here, there = socket.socketpair()
         channels[worker] = Channel(here)
         with there:
-            arguments = there, run, data, [*_plugins.LOADED.values()]
+            arguments = there, run, data, [*plugins.LOADED.values()]
             processes[worker] = context.Process(target=main, args=arguments, daemon=True)
             processes[worker].start()
     return channels, processes

@@ -97,7 +97,7 @@ class _RuleEngine(Engine):
             vars(worker).update(tree_map_only(Tensor, lambda tensor: tensor.to(self.x.device), copy.deepcopy(saved)))
 
 
-class _RuleTraining(GossipTraining):
+class RuleTraining(GossipTraining):
     """Network training by a registered rule."""
 
     def __init__(self, run: Baseline, data: Dataset) -> None:
