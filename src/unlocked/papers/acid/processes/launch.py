@@ -40,10 +40,10 @@ def ignore_stops() -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-def main(sock: socket.socket, run: ProcessRun, data: Dataset, plugins: Iterable[str]) -> None:
+def main(sock: socket.socket, run: ProcessRun, data: Dataset, plugin_names: Iterable[str]) -> None:
     """Be a worker that `start_workers` has started."""
     ignore_stops()
-    for plugin in plugins:
+    for plugin in plugin_names:
         plugins.load_plugins(plugin)
     serve(Channel(sock), lambda _: (run, data))
 
