@@ -28,7 +28,8 @@ def start_call():
     # Snakemake's handler takes a lock, and would wait for ever in the thread that holds it.
     stop = signal.getsignal(signal.SIGTERM)
     signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=stop, args=arguments).start())
-    fork_server.listen(setup.plan)
+    if not workflow.deployment_settings.deployment_method:  # otherwise jobs have an environment of their own
+        fork_server.listen(setup.plan)
     os.environ.update(UNLOCKED_FORCED=" ".join(list_forced()))
     if setup.plan.runtime.get("device") == "cuda" and not is_on_cluster():
         STATE["slots"] = tempfile.TemporaryDirectory(prefix="unlocked-")

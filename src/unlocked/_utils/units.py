@@ -10,7 +10,8 @@ from humanfriendly import format_size, format_timespan  # comes with Snakemake
 
 def human_time(seconds: float) -> str:
     """Format a duration, e.g. `3 hours and 24 minutes`."""
-    return str(format_timespan(round(seconds), max_units=2))
+    unit = 1 if seconds < 300 else 60 if seconds < 36_000 else 3600  # to which it is rounded
+    return str(format_timespan(unit * round(seconds / unit), max_units=2))
 
 
 def human_bytes(count: float) -> str:
