@@ -1,7 +1,7 @@
 """Builds all tables and figures from the data sets: `snakemake --cores N`.
 
 Targets: `all` (default), `papers` (only their numbered tables and figures), a paper (`acid`), `claims`, a single table
-or figure (`acid_figure_5`), `report`, `wandb_report`, `snakemake_report`, and `pilot`, which chooses learning rates.
+or figure (`acid_figure_5`), `report`, `wandb_report` and `snakemake_report`.
 `check` trains half an epoch at the paper's setting and compares it with the published curves (docs/check.md).
 Only some runs: `--config cells="acid_table_4 workers=64"` (docs/cells.md); pausing: `hours=8` or `until=0.5` (epochs).
 Settings: `--config scale=reduced device=cuda wandb=online set="seeds=[0] acid.workers=[4,16]"`, see docs/settings.md.
@@ -48,7 +48,6 @@ include: "workflow/rules/train.smk"
 include: "workflow/rules/items.smk"
 include: "workflow/rules/report.smk"
 include: "workflow/rules/check.smk"
-include: "workflow/rules/pilot.smk"
 include: "workflow/rules/hooks.smk"
 
 

@@ -1,5 +1,5 @@
-# Written by `python3 reproduce.py pilot --config scale=reduced`.
-# The highest mean test accuracy of the average over the pilot's seeds; a rate at which a run diverged is out. The best must not lie at an end of the grid: else the grid is extended there.
+# The learning rates of the scale `reduced`, and the mean test accuracy at each rate that was tried. Run ids depend on
+# them, so do not edit them. docs/studies.md says how they were chosen.
 acid:
   mlp_plain_dirichlet/ring_2:
     lr: 0.03

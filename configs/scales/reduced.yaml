@@ -93,7 +93,7 @@ acid:
       optim.warmup_epochs: 0.5
       evaluation.points: 5
       evaluation.worker_images: 1000 # testing 64 workers on all 10 000 images would take a third of the run's time
-  pilot: # learning-rate sweep. A run gets the rate of the first setup that matches it, so specific setups come first
+  pilot: # the rates in configs/pilot/reduced.yaml. A run gets that of the first setup that matches it
     by: [model.name, optim.clip, data.partition, optim.momentum]
     regimes:
       mlp_plain_dirichlet: &no_momentum { methods: &ring_only [ring_2, ring, weaker, weaker_16, weaker_64, acid], rates: [0.01, 0.03, 0.1, 0.3, 1.0] }
@@ -162,7 +162,7 @@ forward_gradient:
     test_statistics: recalibrate
     measure: { batches: 2, batch_size: 64, tensors: false }
   regimes: { blocks: {} }
-  pilot: # learning-rate sweep with 8 blocks; its rates are also used for other numbers of blocks and other widths
+  pilot: # the rates in configs/pilot/reduced.yaml, chosen with 8 blocks, also stand for other numbers of blocks and other widths
     regimes: { blocks: {} }
     methods:
       backpropagation: { guess: global }

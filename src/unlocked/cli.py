@@ -130,7 +130,7 @@ def plan(arguments: argparse.Namespace) -> None:
     if arguments.json:
         print(json.dumps(described, indent=1))
         return
-    print(*filter(None, (f"scale {described['scale']}: {described['about']}", plan.scale.unsettled)), sep="\n")
+    print(f"scale {described['scale']}: {described['about']}")
     for item in described["items"]:
         apart = " (on request, not in the total)" * item["on_request"]
         print(f"  {item['name']:<40} {len(item['runs']):>5} runs  {item['title']}{apart}")
@@ -282,28 +282,16 @@ def runs(arguments: argparse.Namespace) -> None:
         print(runs_table.write(sources, out, arguments.small, all_scales))
 
 
-def show_power(arguments: argparse.Namespace, plan: Plan) -> None:
-    """Print how many seeds each claim needs, from all recorded or shipped seeds, also the learning-rate sweep's."""
-    from unlocked.analysis import power
-    from unlocked.store.record import to_frames
-
-    head = plan.scale.head
-    if head.pilot_seeds:
-        seeds = [*head.pilot_seeds, *head.seeds_of_claims]
-        arguments.set = [*arguments.set, f"claim_seeds={seeds}"]
-    sources = read_sources(arguments, ["claims_verdicts"])
-    table = power.table(sources.plan.claims, to_frames(sources.finished), head)
-    print(table.to_json(orient="records", indent=1) if arguments.json else power.as_markdown(table))
-
-
 def claims(arguments: argparse.Namespace) -> None:
     """Judge the papers' claims by the recorded and shipped runs; without records, show the stored verdicts."""
-    from unlocked.analysis import claims
+    from unlocked.analysis import claims, power
     from unlocked.items._copies import note_copies
+    from unlocked.store.record import to_frames
 
     sources = read_sources(arguments, ["claims_verdicts"])
     if arguments.power:
-        show_power(arguments, sources.plan)
+        table = power.table(sources.plan.claims, to_frames(sources.finished), sources.plan.scale.head)
+        print(table.to_json(orient="records", indent=1) if arguments.json else power.as_markdown(table))
         return
     kept = sources.frames.runs.empty and note_kept(sources, sources.verdicts)
     if kept:
@@ -315,14 +303,6 @@ def claims(arguments: argparse.Namespace) -> None:
         judged = claims.table(sources.plan.claims, frames)
     rows = json.loads(judged.to_json(orient="records"))  # pandas turns NaN into null
     print(json.dumps(rows, indent=1, ensure_ascii=False) if arguments.json else claims.as_text(judged))
-
-
-def pilot(arguments: argparse.Namespace) -> None:
-    """Choose learning rates from the finished runs of the learning-rate sweep; writes configs/pilot/SCALE.yaml."""
-    from unlocked.analysis import lr_selection
-
-    sources = read_sources(arguments)
-    print(*lr_selection.write(sources.plan, sources.frames), sep="\n")
 
 
 def report(arguments: argparse.Namespace) -> None:
@@ -430,7 +410,6 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
         costs: f"{RECORDED} --json",
     },
     "for maintainers": {
-        pilot: RECORDED,
         docs: f"{RECORDED} --write",
         bench: "name --turns --width --json",
         item: f"names {RECORDED} --pending --serve",
@@ -482,7 +461,7 @@ def insert_reproduce(words: Sequence[str]) -> list[str]:
     """
     options = {action.__name__: set(names.split()) - {"--dry-run"} for action, names in COMMANDS.items()}
     name = "".join(words[:1])
-    is_target = name in ("runs", "claims", "pilot", "report")
+    is_target = name in ("runs", "claims", "report")
     if name in options and (not is_target or options[name] & {word.partition("=")[0] for word in words}):
         return list(words)
     return ["reproduce", *words]

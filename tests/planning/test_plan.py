@@ -189,7 +189,7 @@ def test_runs_without_a_rate_have_that_of_their_method(plans: dict[str, Plan]) -
     runs of those parts of the sweep that it names.
     """
     reduced = plans["reduced"]
-    cells = {cell.name: cell for cell in reduced.scale.cells["acid"]}
+    cells = {cell.name: cell for cell in reduced.scale.rates["acid"]}
     for partition, momentum, name in [
         ("label_sorted", 0.0, "mlp_plain_label_sorted"),
         ("dirichlet", 0.9, "mlp_dirichlet"),
@@ -204,7 +204,8 @@ def test_runs_without_a_rate_have_that_of_their_method(plans: dict[str, Plan]) -
         ]
         assert own
         assert {run.optim.lr for run in own} == {cells[f"{name}/acid"].choice.lr}
-    assert set(reduced.item("acid_learning_rate").runs) >= set(reduced.pilot["acid"]["mlp/acid"])
+    tried = {reduced.factories["acid"].run(point).id for point in cells["mlp/acid"].list_points([100, 101])}
+    assert tried < set(reduced.item("acid_learning_rate").runs)
 
 
 def test_points_cross() -> None:

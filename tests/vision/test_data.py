@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 import torch
 
+from unlocked.papers.run import Data
 from unlocked.vision import data
 from unlocked.vision.data.registry import data_set
 
@@ -97,3 +98,15 @@ def test_moving_keeps_everything() -> None:
     moved = data.load("digits").to("meta")
     assert moved.train.images.device.type == moved.test.labels.device.type == "meta"
     assert moved.classes == 10
+
+
+def test_validation_images_are_training_images_that_do_not_train():
+    def list_samples(split):
+        return sorted(zip(map(bytes, split.images.numpy()), split.labels.tolist(), strict=True))
+
+    whole = data.load("digits", train_limit=501)
+    tuning = data.load("digits", train_limit=501, validation=0.2)
+    settings = Data(name="digits", train_limit=501, validation=0.2)
+    assert (len(tuning.train), len(tuning.test)) == (settings.images, settings.test_images) == (400, 101)
+    assert sorted(list_samples(tuning.train) + list_samples(tuning.test)) == list_samples(whole.train)
+    assert tuning.checksum == data.load("digits", train_limit=501, validation=0.2).checksum != whole.checksum

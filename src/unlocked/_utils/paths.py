@@ -1,7 +1,7 @@
 """Finds the files that are not Python code: settings, rules, schemas, templates and the shipped results.
 
 A checkout uses its own files. An installed wheel contains a copy that is never modified: if a command changes a file,
-for example the learning rates of a scale, it writes the new version to the current folder, and that one is used from
+for example a shipped table, it writes the new version to the current folder, and that one is used from
 then on.
 
 Uses only the standard library, because `reproduce.py` and the Snakefile import it before the environment exists.

@@ -1,6 +1,6 @@
 """Estimates how many seeds each part of a claim needs, from the spread of its effect over the seeds that exist.
 
-The existing seeds can be those of the learning-rate sweep. The table has two estimates for each part:
+The table has two estimates for each part:
 
 - to show on which side of the threshold the effect lies, assuming that the true effect is the measured one;
 - if the part has a margin, to show that there is no difference, assuming that there is none.

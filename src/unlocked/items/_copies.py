@@ -11,7 +11,8 @@ from unlocked.vision.data import DATASETS
 
 MARK = "†"
 NAMED = 3  # most runs that a sentence names
-_READING = ["data.name", "data_copies", "data.size", "data.train_limit", "data.test_limit"]  # decide the checksum
+# What decides the checksum.
+_READING = ["data.name", "data_copies", "data.size", "data.train_limit", "data.test_limit", "data.validation"]
 
 
 def name_copies(runs: pd.DataFrame) -> pd.Series:

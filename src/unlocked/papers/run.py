@@ -10,6 +10,7 @@ import copy
 import functools
 import hashlib
 import json
+import math
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, replace
@@ -119,6 +120,14 @@ class Data(Settings):
     augmentation: str | None = setting(
         None, "augmentation of training batches; null: the data set's default", names=AUGMENTATIONS
     )
+    _: KW_ONLY
+    validation: float | None = setting(
+        None,
+        "share of the training images that is held out and takes the place of the test set, for tuning; null: none",
+        above=0,
+        below=1,
+        later=True,
+    )
 
     def __post_init__(self) -> None:
         name = choose_data_set("name", self.name).name
@@ -126,6 +135,7 @@ class Data(Settings):
         object.__setattr__(self, "name", Data.name)
         super().__post_init__()
         object.__setattr__(self, "name", name)
+        self.refuse_idle("test_limit", self.validation is None, "validation = null")
 
     @functools.cached_property
     def description(self) -> Description:
@@ -135,12 +145,18 @@ class Data(Settings):
     @property
     def images(self) -> int:
         """Number of training images."""
-        return min(self.description.train, self.train_limit or self.description.train)
+        return self._split_training_set()[0]
 
     @property
     def test_images(self) -> int:
         """Number of test images."""
-        return min(self.description.test, self.test_limit or self.description.test)
+        return self._split_training_set()[1] or min(self.description.test, self.test_limit or self.description.test)
+
+    def _split_training_set(self) -> tuple[int, int]:
+        """Return how many images train, and how many are held out for validation."""
+        count = min(self.description.train, self.train_limit or self.description.train)
+        held_out = math.ceil(count * (self.validation or 0))
+        return count - held_out, held_out
 
     @property
     def shape(self) -> dict[str, int]:
@@ -325,34 +341,25 @@ class Run(Settings):
 
 @dataclass(frozen=True)
 class PilotRegime(Settings):
-    """The part of the learning-rate sweep for one training setup."""
+    """How the stored learning rates of one training setup were chosen."""
 
-    seeds: int = setting(1, "how many of the sweep's seeds are used", least=1)
-    methods: tuple[str, ...] = setting((), "methods that get their own learning rate in this setup; empty: all")
-    rates: tuple[float, ...] = setting(
-        (), "learning rates with which every method starts; empty: those of the whole sweep", above=0, most=1e6
-    )
+    seeds: int = setting(1, "how many of `pilot_seeds` were used", least=1)
+    methods: tuple[str, ...] = setting((), "methods that have their own learning rate in this setup; empty: all")
+    rates: tuple[float, ...] = setting((), "rates that were tried first; empty: `pilot.rates`", above=0, most=1e6)
 
 
 @dataclass(frozen=True)
 class PilotSettings(Settings):
-    """The learning-rate sweep: which methods are tuned, in which training setups, and on which grid."""
+    """Which runs get which of the learning rates in `configs/pilot/<scale>.yaml`."""
 
     regimes: dict[str, Any] = setting(
-        None, "learning-rate sweep: seeds and methods by training setup; a run uses the first that matches", empty=dict
+        None, "training setups with stored learning rates; a run uses the first that matches", empty=dict
     )
-    by: tuple[str, ...] = setting(
-        (), "learning-rate sweep: settings in which a run must agree with a training setup to match it"
-    )
+    by: tuple[str, ...] = setting((), "settings in which a run must agree with such a setup to match it")
     methods: dict[str, Any] = setting(
-        None,
-        "learning-rate sweep: settings that define each method; a run uses the first method that matches it; of "
-        "several values, the sweep runs the first",
-        empty=dict,
+        None, "settings of each method with a stored rate; a run uses the first that matches", empty=dict
     )
-    rates: tuple[float, ...] = setting(
-        (), "learning-rate sweep: rates with which every method starts", above=0, most=1e6
-    )
+    rates: tuple[float, ...] = setting((), "rates that were tried first", above=0, most=1e6)
 
 
 @dataclass(frozen=True)
@@ -389,7 +396,7 @@ class PaperScale(Settings):
     regimes: dict[str, Any] = setting(
         None, "named training setups (groups of run settings) for figures, tables and claims", empty=dict
     )
-    pilot: PilotSettings = setting(PilotSettings(), "how learning rates are chosen")
+    pilot: PilotSettings = setting(PilotSettings(), "which runs get which stored learning rate")
     recipes: bool = setting(
         False, "whether each method and data set gets the paper's own settings, from `configs/<paper>/recipes.yaml`"
     )

@@ -3,7 +3,7 @@
 A run's settings come from six places, each of which overrides those before it: the defaults of its kind,
 `configs/<paper>/training.yaml` (the paper's settings), `configs/<paper>/recipes.yaml` (those of single methods and data
 sets, if the scale asks for them), the scale's `training`, its `adjustments`, and one point of an item's grid. If the
-point has no learning rate, the run uses the one that the scale's learning-rate sweep chose for its method, if any.
+point has no learning rate, the run uses the one that `configs/pilot/<scale>.yaml` has for its method, if any.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from unlocked.errors import IdleSetting, SettingError, choose, one_line
 from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Paper, PaperScale, Recipe, Run
-from unlocked.planning import lr_sweep, migrations
-from unlocked.planning.lr_sweep import Cell
+from unlocked.planning import chosen_rates, migrations
+from unlocked.planning.chosen_rates import ChosenRate
 from unlocked.planning.schema import as_list
 from unlocked.planning.yaml_reader import check_yaml
 from unlocked.planning.yaml_reader import read_yaml as read_yaml
@@ -141,7 +141,7 @@ class ScaleHead(Settings):
     more_seeds: tuple[int, ...] = setting((), "additional seeds for the claims in `undecided`", least=0, most=2**63 - 1)
     undecided: tuple[str, ...] = setting((), "claims that `claim_seeds` left undecided, e.g. A7")
     pilot_seeds: tuple[int, ...] = setting(
-        (), "seeds of the learning-rate sweep; all other runs must have different ones", least=0, most=2**63 - 1
+        (), "seeds that chose the learning rates; all other runs must have different ones", least=0, most=2**63 - 1
     )
     job_minutes: float = setting(
         30.0, "on a cluster, runs that take less than a tenth of this time share jobs", above=0, most=1e6
@@ -172,7 +172,7 @@ class Scale:
 
     head: ScaleHead
     papers: Mapping[str, PaperScale]
-    cells: Mapping[str, Sequence[Cell]]  # cells of the learning-rate sweep, by paper
+    rates: Mapping[str, Sequence[ChosenRate]]  # by paper
     of_0_1_0: bool = False  # a file of release 0.1.0, whose grids may contain settings without effect
 
     def __getattr__(self, name: str) -> PaperScale:
@@ -195,15 +195,6 @@ class Scale:
     def seeds(self) -> tuple[int, ...]:
         """Seeds with which every grid point is run."""
         return self.head.seeds
-
-    @property
-    def unsettled(self) -> str:
-        """Message about learning rates that the sweep has not chosen yet; empty if there are none."""
-        cells = [cell for own in self.cells.values() for cell in own]
-        if not (missing := [cell for cell in cells if cell.choice is None or not cell.choice.settled]):
-            return ""
-        call = f"{paths.PROGRAM} pilot --config scale={self.name}"
-        return f"{len(missing)} of {len(cells)} learning rates of scale {self.name} are not chosen yet: {call}"
 
     def about_paper(self, paper: str) -> str:
         """Return the one-line description for reports about one paper."""
@@ -237,20 +228,18 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
     values.pop("scale", None)
     if idle:
         say(f"scale {name}: these settings have had no effect since 0.2.0: {', '.join(idle)}")
-    choices = paths.current_path(pilot_file(name))
+    choices = paths.current_path(CONFIGS / "pilot" / f"{name}.yaml")
     chosen = migrations.check_format(read_yaml(choices), choices) if choices.is_file() else {}
     papers = {}
-    cells = {}
+    rates = {}
     for key, paper in PAPERS.items():
         with inside(key):
             papers[key] = build(paper.scale, values.pop(key, {}))
-            cells[key] = lr_sweep.list_cells(papers[key], chosen.get(key, {}))
-    return Scale(build(ScaleHead, values | {"name": name}), papers, cells, "format" not in written)
-
-
-def pilot_file(scale: str) -> Path:
-    """Return the path of the file with the learning rates that the sweep chose for a scale."""
-    return CONFIGS / "pilot" / f"{scale}.yaml"
+            rates[key] = chosen_rates.list_rates(papers[key], chosen.get(key, {}))
+    head = build(ScaleHead, values | {"name": name})
+    if any(rates.values()):
+        chosen_rates.check_seeds(head.pilot_seeds, [*head.seeds, *head.claim_seeds, *head.more_seeds])
+    return Scale(head, papers, rates, "format" not in written)
 
 
 def read_recipes(paper: str) -> list[Recipe]:
@@ -302,7 +291,7 @@ class RunFactory:
         """Return the run of one grid point, e.g. `{"workers": 16, "data.partition": "dirichlet"}`.
 
         Shared settings that have no effect on this run are ignored. In a grid point they are an error, except in a
-        scale of 0.1.0. If the point has no learning rate, or null, the run uses the one that the sweep chose for its
+        scale of 0.1.0. If the point has no learning rate, or null, the run uses the scale's stored rate for its
         method, if there is one.
         """
         if "seed" not in point or self._seed_matters:
@@ -323,7 +312,7 @@ class RunFactory:
             self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in dotted(kind)}
         settings = self._of_kind[kind] | self.find_recipe(kind, self._of_kind[kind] | point, point) | point
         run, _ = build_run_dropping_unused(kind, settings, () if self.scale.of_0_1_0 else point)
-        return run if "optim.lr" in point else lr_sweep.with_chosen_rate(run, self.scale.cells[self.paper.key])
+        return run if "optim.lr" in point else chosen_rates.apply_rate(run, self.scale.rates[self.paper.key])
 
     def find_recipe(self, kind: type[Run], settings: Mapping[str, Any], named: Iterable[str] = ()) -> dict[str, Any]:
         """Return what the paper's recipes, where the scale is silent, and the scale's adjustments set for a run."""

@@ -184,7 +184,9 @@ def is_removed_item(paper: str, name: str) -> bool:
 
 
 def refuse_removed_item(name: str) -> None:
-    """Raise `RemovedSettingError` for the target of a figure or table that is gone, e.g. `acid_ring_curves`."""
+    """Raise `RemovedSettingError` for a target that is gone, e.g. `acid_ring_curves`."""
+    if name == "pilot":
+        raise RemovedSettingError("target", name, "was removed in 0.2.0: a study tunes rates, see docs/studies.md")
     if any(name == f"{paper}_{item}" for paper, items in REMOVED_ITEMS.items() for item in items):
         raise RemovedSettingError("item", name)
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import copy
 import functools
-import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -23,7 +22,7 @@ from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import _shipped, captions, config, lr_sweep, migrations, published
+from unlocked.planning import _shipped, captions, chosen_rates, config, migrations, published
 from unlocked.planning._additions import plan_additions
 from unlocked.planning._item import Item as Item
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
@@ -101,7 +100,6 @@ class Plan:
             if chosen := [key for key in own if f"{group}_{key}" in wanted]:
                 self._read_items(group, own, chosen, resolved)
         self._add_comparisons(known)
-        self.pilot = {paper: self._pilot_runs(paper) for paper in PAPERS} if only is None else {}  # run ids by cell
         self.runs = self._collect_runs()
         if only is None:
             self._tell_idle()
@@ -113,7 +111,7 @@ class Plan:
             self.items[name] = replace(item, runs=runs, additions=(*item.additions, addition))
 
     def _collect_runs(self) -> dict[str, Run]:
-        needed = {*self.runs_of_pilot}.union(*(item.runs for item in self.items.values()))
+        needed = {name for item in self.items.values() for name in item.runs}
         return {name: run for name, run in self.possible_runs.items() if name in needed}
 
     def including(self, runs: Iterable[str]) -> Plan:
@@ -134,7 +132,7 @@ class Plan:
         return plan
 
     def _tell_idle(self) -> None:
-        """Print which user-defined `training` settings have no effect, because items or the sweep set other values."""
+        """Print which user-defined `training` settings have no effect, because items set other values."""
         changed = flatten(config.from_dotlist(self.overrides))
         if self.scale.name not in config.SCALES:
             own = {paper: {"training": scale.training} for paper, scale in self.scale.papers.items()}
@@ -146,18 +144,15 @@ class Plan:
                 and not name.startswith("runtime.")
                 and all(flatten(run.identity()).get(name) != value for run in self._of_paper(paper))
             ):
-                say(f"{key} = {value!r} has no effect: every figure, table and learning-rate sweep sets it itself")
+                say(f"{key} = {value!r} has no effect: every figure and table sets it itself")
 
     def _of_paper(self, paper: str) -> list[Run]:
         return [run for run in self.runs.values() if run.paper == paper]
 
-    def _pilot_runs(self, paper: str, patterns: Sequence[str] = ("*",)) -> dict[str, list[str]]:
-        """Add a paper's learning-rate sweep, i.e. all cells that match a pattern, and return the run ids by cell."""
-        head = self.scale.head
-        cells = [one for one in self.scale.cells[paper] if any(fnmatchcase(one.name, like) for like in patterns)]
-        if cells:
-            lr_sweep.check_seeds(head.pilot_seeds, [*head.seeds, *head.claim_seeds, *head.more_seeds])
-        return {cell.name: [self._add(paper, point) for point in cell.points(head.pilot_seeds)] for cell in cells}
+    def _add_tried_runs(self, paper: str, patterns: Sequence[str]) -> list[str]:
+        """Add the runs that chose the stored learning rates whose names match a pattern, and return their ids."""
+        rates = [rate for rate in self.scale.rates[paper] if any(fnmatchcase(rate.name, like) for like in patterns)]
+        return [self._add(paper, point) for rate in rates for point in rate.list_points(self.scale.head.pilot_seeds)]
 
     def _base(self, paper: str) -> RunFactory:
         """Return the settings shared by a paper's runs. Invalid ones are refused even if nothing is trained."""
@@ -218,8 +213,8 @@ class Plan:
         without `needs` computes its cells unless they are accuracies.
         """
         seeds = self.scale.seeds[: entry.seeds]
-        if entry.pilot and (tuning := self._pilot_runs(group, entry.pilot)):
-            return Item(group, key, entry, tuple(dict.fromkeys(itertools.chain(*tuning.values()))))
+        if entry.pilot and (tried := self._add_tried_runs(group, entry.pilot)):
+            return Item(group, key, entry, tuple(dict.fromkeys(tried)))
         points = (one for need in entry.needs for one in need.points(seeds, self.scale.papers[group], entry.regimes))
         needed = {self._add(group, point): point for point in points}
         cells = [cell for cell in published.read_cells(group) if cell.item == key]
@@ -333,8 +328,8 @@ class Plan:
         parts = {name: self._part(name, part) for name, part in claim.parts.items()}
         deciding = {part.says for part in parts.values() if not part.limit}
         parts = {name: part for name, part in parts.items() if not (part.limit and part.says in deciding)}
-        if self.scale.cells[claim.paper]:
-            lr_sweep.check_seeds(head.pilot_seeds, claim.seeds)
+        if self.scale.rates[claim.paper]:
+            chosen_rates.check_seeds(head.pilot_seeds, claim.seeds)
         points = (own.translate(experiment) for grid in claim.experiments for experiment in expand_grid(grid))
         needs = [*claim.needs, *(Need(point) for point in points if point is not None)]
         added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
@@ -398,11 +393,6 @@ class Plan:
     def only_shipped(self) -> bool:
         """Whether nothing is trained and all items are drawn from the shipped results."""
         return self.runtime.get("reuse") == "shipped"
-
-    @property
-    def runs_of_pilot(self) -> list[str]:
-        """The ids of the runs of the learning-rate sweep."""
-        return [name for cells in self.pilot.values() for runs in cells.values() for name in runs]
 
     def caption(self, item: Item) -> str:
         """Return the caption of an item. It begins with the data and the networks of its runs."""

@@ -10,7 +10,7 @@ from typing import Any
 from unlocked.errors import SettingError, choose
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale
-from unlocked.planning import lr_sweep
+from unlocked.planning import chosen_rates
 from unlocked.settings import Settings, setting
 
 UNITS = ("ratio", "percentage points", "exponent", "cosine", "rank correlation")
@@ -44,7 +44,7 @@ class Need(Settings):
         `regimes` names the training setups if the need itself names none.
         """
         grid = {**self.grid, "seed": self.grid.get("seed", list(seeds))}
-        for regime in [lr_sweep.regime_of(own, name) for name in self.regimes or regimes] or [{}]:
+        for regime in [chosen_rates.read_regime(own, name) for name in self.regimes or regimes] or [{}]:
             for point in expand_grid(grid):
                 yield regime | point
 
@@ -69,7 +69,7 @@ class ItemConfig(Settings):
     regimes: tuple[str, ...] = setting((), "training setups of the scale, for needs that name none")
     seeds: int | None = setting(None, "how many of the scale's seeds are used; null: all", least=1)
     pilot: tuple[str, ...] = setting(
-        (), "cells of the learning-rate sweep, e.g. mlp*; if the scale has them, their runs replace `needs`"
+        (), "stored learning rates, e.g. mlp*; if the scale has them, the runs that chose them replace `needs`"
     )
     view: tuple[str, ...] = setting((), "metrics in a saved W&B view of its runs")
     on_request: bool = setting(False, "whether it is built only if it is named as a target")

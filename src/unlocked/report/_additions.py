@@ -97,7 +97,7 @@ class _Pairs:
         """Return what the addition is, and whether its data differ from those of the paper's runs."""
         both = pd.concat([self._paper.runs.filter(self._addition.runs, axis="index"), self._added.runs])
         lost = len(self._added.diverged)
-        text = f"{ADDED} Not the paper's: the same seeds and settings, but {self._addition.changes}"
+        text = f"{ADDED} Not the paper's: the same seeds, learning rate and settings, but {self._addition.changes}"
         return text + f" ({lost} diverged)" * bool(lost) + "." + note_copies(both[~both.index.duplicated()])
 
     def _measure(self, frames: Frames, names: Iterable[str]) -> pd.Series:

@@ -77,13 +77,14 @@ def context(item: Item, plan: Plan, frames: Frames) -> Context:
 
 def describe_rates(paper: str, plan: Plan) -> str:
     """Describe how the learning rates of a paper's runs were chosen, for the notes of tables."""
-    if not any(cell.choice for cell in plan.scale.cells.get(paper, ())):
+    if not any(rate.choice for rate in plan.scale.rates.get(paper, ())):
         own = plan.scale.papers.get(paper)
         if own and own.recipes and "optim.lr" not in flatten(own.training):
             return "the paper's for each method"
         return "the scale's own, not tuned by method"
     workers = getattr(plan.scale.papers[paper], "largest", 0)
-    return "chosen for each method by accuracy" + f" with {workers} workers" * bool(workers) + ", on other seeds"
+    methods = "each of the paper's methods" if "compare" in plan.runtime else "each method"
+    return f"chosen for {methods} by accuracy" + f" with {workers} workers" * bool(workers) + ", on other seeds"
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:

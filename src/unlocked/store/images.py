@@ -61,4 +61,4 @@ def load_as_recorded(summary: Mapping[str, Any], run: Run) -> Dataset:
 
 def _select(data: Data) -> dict[str, Any]:
     """Return the arguments of `vision.data.load` that decide the checksum."""
-    return {"size": data.shape["size"], "train_limit": data.train_limit, "test_limit": data.test_limit}
+    return {"size": data.shape["size"], **{name: data[name] for name in ("train_limit", "test_limit", "validation")}}

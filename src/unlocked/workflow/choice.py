@@ -67,9 +67,6 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
     if plan.only_shipped:
         return Choice({}, _list_shipped(plan, catalogue))
     _refuse_targets(setup, targets)
-    if "pilot" in targets:  # it reads records, and no packed runs
-        missing = [name for name in plan.runs_of_pilot if not catalogue.is_valid(name)]
-        return Choice({name: catalogue.estimate_seconds(name) for name in missing}, [])
     scope = list({item.name: item for target in targets or ["all"] for item in list_items(plan, target)}.values())
     selected = _select(setup, scope) if settings.cells else []
     if "check" in targets:
@@ -116,8 +113,6 @@ def _list_shipped(plan: Plan, catalogue: Catalogue) -> list[str]:
 
 
 def _refuse_targets(setup: Setup, targets: Collection[str]) -> None:
-    if "pilot" in targets and (setup.pauses or setup.settings.cells or len(targets) > 1):
-        raise SettingError("target", "pilot", "trains the whole sweep: leave out `cells`, `hours`, `until` and others")
     if "check" in targets and len(targets) > 1:
         raise SettingError("target", "check", "has settings of its own: build other targets in another call")
     for target in targets:
@@ -296,6 +291,4 @@ def _note_trainings(setup: Setup, names: Collection[str]) -> list[str]:
     notes = [*dict.fromkeys(plan.scale.papers[run.paper].warning for run in runs)]
     for run in runs:
         notes += [explain_unused(saved, run) for saved in setup.catalogue.list_saved(run.id)[:1] if not saved.fits(run)]
-    if runs:
-        notes.append(plan.scale.unsettled)
     return list(filter(None, notes))

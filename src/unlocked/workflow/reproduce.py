@@ -24,7 +24,7 @@ them. What is there already is not made again. All cores are used unless `--core
 def list_targets() -> list[str]:
     """Return the names of everything that can be built."""
     items = [f"{path.parent.name}_{key}" for path in sorted(CONFIGS.glob("*/items.yaml")) for key in read_yaml(path)]
-    return [*OF_EVERYTHING, "check", "pilot", *GROUPS, *items]
+    return [*OF_EVERYTHING, "check", *GROUPS, *items]
 
 
 def complete_arguments(words: Sequence[str]) -> list[str]:

@@ -84,7 +84,7 @@ A value comes from the last of these places that sets it:
 5. `adjustments` in the scale's file,
 6. the grid of a figure, table or claim. Here, a setting that the kind of run does not have is an error.
 
-If the grid sets no learning rate, the one chosen by the scale's learning-rate sweep is used, if there is one.
+If the grid sets no learning rate, the one in `configs/pilot/<scale>.yaml` is used, if there is one.
 """
 RUNTIME = """## How runs are executed
 

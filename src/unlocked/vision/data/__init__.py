@@ -15,6 +15,7 @@ import dataclasses
 import functools
 import hashlib
 import importlib
+import math
 import pkgutil
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
 
 __all__ = ["AUGMENTATIONS", "DATASETS", "Dataset", "Description", "Split", "StreamedSplit", "load"]
 
-SUBSET_SEED = 0  # of the random subsets selected by `train_limit` and `test_limit`
+SUBSET_SEED = 0  # of the random subsets selected by `train_limit`, `test_limit` and `validation`
 
 for _module in pkgutil.iter_modules(__path__):
     if _module.name != "splits":  # it imports torch
@@ -119,6 +120,7 @@ def load(
     size: int | None = None,
     train_limit: int | None = None,
     test_limit: int | None = None,
+    validation: float | None = None,
     augmentation: str | None = None,
     threads: int = 2,
     download: bool = True,
@@ -135,6 +137,7 @@ def load(
             size of the images if they are smaller. Of own images, the central square is used.
         train_limit: Number of training samples to use, None for all. The subset is random but always the same.
         test_limit: The same for test samples.
+        validation: Share of the training samples, a fixed random subset, to hold out and serve as the test split.
         augmentation: Augmentation of seeded batches, "crop_flip" or "none". None uses the data set's default.
         threads: Number of threads that decode large images and own images. Results do not depend on it.
         download: Whether Fashion-MNIST, CIFAR and Imagenette may be downloaded if they are missing.
@@ -163,8 +166,11 @@ def load(
         train_part, test_part, source, *copies = copy.read(verify) if copy else about.read(root, download, verify)
     size = size or (min(about.size, train_part[0].shape[-1]) if about.in_memory else about.size)
     style = augmentation, size, threads, isinstance(copy, own.OwnImages), window
-    train = _split(about, train_part, *style, "train_limit", train_limit)
-    test = _split(about, test_part, *style, "test_limit", test_limit)
+    train_part = _limit(train_part, "train_limit", train_limit)
+    if validation is not None:
+        train_part, test_part = _hold_out(train_part, validation)
+    train = _split(about, train_part, *style)
+    test = _split(about, _limit(test_part, "test_limit", test_limit), *style)
     sha = hashlib.sha256()
     for array in (*train.contents(), *test.contents()):
         sha.update(f"{array.dtype.str}{array.shape}".encode())
@@ -177,28 +183,35 @@ def load(
     return Dataset(name, train, test, *facts).to(device)
 
 
+def _limit(part: Part, setting: str, limit: int | None) -> Part:
+    """Return a fixed random subset of `limit` samples, or all."""
+    images, labels = part
+    if limit is None:
+        return part
+    if not 1 <= limit <= len(labels):
+        raise SettingError(setting, limit, f"must be 1 to {len(labels)}, the samples there are, or null for all")
+    kept = np.sort(seeding.generator(SUBSET_SEED, setting).permutation(len(labels))[:limit])
+    return images[kept], labels[kept]
+
+
+def _hold_out(part: Part, share: float) -> tuple[Part, Part]:
+    """Split samples into those that train and a fixed random share for validation."""
+    images, labels = part
+    count = math.ceil(len(labels) * share)
+    if not 0 < count < len(labels):
+        raise SettingError("validation", share, f"must hold out some of the {len(labels)} samples, but not all")
+    is_held_out = seeding.generator(SUBSET_SEED, "validation").permutation(len(labels)) < count
+    return (images[~is_held_out], labels[~is_held_out]), (images[is_held_out], labels[is_held_out])
+
+
 def _split(
-    about: Description,
-    part: Part,
-    augmentation: str,
-    size: int,
-    threads: int,
-    as_shown: bool,
-    window: Window,
-    setting: str,
-    limit: int | None,
+    about: Description, part: Part, augmentation: str, size: int, threads: int, as_shown: bool, window: Window
 ) -> Split | StreamedSplit:
     import torch
 
     from unlocked.vision.data import splits
 
     images, labels = part
-    if limit is not None:
-        if not 1 <= limit <= len(labels):
-            raise SettingError(setting, limit, f"must be 1 to {len(labels)}, the samples there are, or null for all")
-        kept = np.sort(seeding.generator(SUBSET_SEED, setting).permutation(len(labels))[:limit])
-        images = images[kept]
-        labels = labels[kept]
     style = torch.from_numpy(labels.astype(np.int64, copy=False)), about.mean, about.std, augmentation
     if not about.in_memory:
         return splits.StreamedSplit(tuple(images), *style, size, threads, as_shown, window)
