@@ -7,15 +7,10 @@ theme:
   font: false # no requests to other servers
   features: [navigation.sections, toc.integrate]
 markdown_extensions: [admonition, tables, attr_list, md_in_html, pymdownx.superfences]
-plugins:
-  - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [src]
-          options: { heading_level: 3, show_root_heading: true, show_source: false, show_bases: false, members_order: source, filters: ["!^_"] }
 hooks: [docs/mkdocs_hooks.py]
-exclude_docs: "mkdocs_hooks*"
+exclude_docs: |
+  mkdocs_hooks*
+  write_api*
 not_in_nav: paper_figures/
 validation:
   links: { not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn }

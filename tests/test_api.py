@@ -15,20 +15,21 @@ from unlocked.forward_gradient import ForwardGradient, Method
 from unlocked.planning.config import ROOT
 from unlocked.workflow import commands_docs
 
-ENTRIES = re.findall(r"::: (\S+)(?:\n +options: \{ members: \[?(.*?)\]? \})?", (ROOT / "docs/api.md").read_text())
+WRITER = runpy.run_path(ROOT / "docs/write_api.py")
+ENTRIES = {f"unlocked.{name}": members for entries in WRITER["SECTIONS"].values() for name, members in entries.items()}
 
 
-def list_shown(value, members=""):
+def list_shown(value, members=None):
     """Yield a module, class or function, and its documented members."""
     yield value
     for name, member in () if inspect.isfunction(value) else vars(value).items():
         member = getattr(member, "__func__", member)
         is_here = callable(member) and getattr(member, "__module__", "") == inspect.getmodule(value).__name__
-        if is_here and member.__doc__ and (name in members.split(", ") if members else name[0] != "_"):
+        if is_here and member.__doc__ and (name[0] != "_" if members is None else name in members):
             yield from list_shown(member)
 
 
-@pytest.mark.parametrize(("path", "members"), [entry for entry in ENTRIES if "frameworks" not in entry[0]])
+@pytest.mark.parametrize(("path", "members"), [entry for entry in ENTRIES.items() if "frameworks" not in entry[0]])
 def test_arguments_are_described_and_examples_run(path, members):
     lacking = []
     for value in list_shown(pkgutil.resolve_name(path), members):
@@ -43,6 +44,11 @@ def test_arguments_are_described_and_examples_run(path, members):
             f"{value.__name__}({name})" for name in names if name[0] != "_" and not re.search(rf"\b{name}[:`]", text)
         ]
     assert not lacking, " ".join(lacking)
+
+
+def test_the_reference_is_current():
+    """After a change of a docstring that it shows, `python docs/write_api.py` updates it."""
+    assert WRITER["PAGE"].read_text("utf-8") == WRITER["render_page"]()
 
 
 def test_the_page_of_commands_is_current():

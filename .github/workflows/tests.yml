@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: { python-version: "3.11" }
-      - run: pip install "mkdocs-material>=9.5" "mkdocstrings[python]>=0.26"
+      - run: pip install "mkdocs-material>=9.5"
       - name: documentation site; broken links are errors
         run: mkdocs build --strict
       - uses: actions/upload-artifact@v4
