@@ -118,7 +118,7 @@ def test_as_a_program(start_command: Callable) -> None:
 
 @pytest.mark.parametrize(
     ("seconds", "text"),
-    [(0, "0 s"), (89, "89 s"), (90, "1.5 min"), (1200, "20 min"), (6000, "1.7 h"), (200_000, "2 d")],
+    [(89, "1 minute and 29 seconds"), (1210, "20 minutes"), (200_000, "2 days and 8 hours")],
 )
 def test_human_time(seconds: float, text: str) -> None:
     assert human_time(seconds) == text

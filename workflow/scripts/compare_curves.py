@@ -5,8 +5,6 @@ import sys
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 
-from snakemake.script import snakemake
-
 from unlocked import cli
 
 words = ["curves", snakemake.params.cells, *shlex.split(snakemake.params.options), "--out", snakemake.output.picture]
