@@ -32,10 +32,11 @@ from torch.nn.functional import cross_entropy
 from torch.profiler import ProfilerActivity, profile
 
 from unlocked.forward_gradient.estimator import Estimate, estimate
+from unlocked.forward_gradient.forward_mode import compute_jvp
 from unlocked.forward_gradient.memory import peak_bytes
 from unlocked.forward_gradient.method import Method
+from unlocked.forward_gradient.passes import frozen_statistics
 from unlocked.papers.forward_gradient.network import Net
-from unlocked.papers.forward_gradient.studies import computations
 from unlocked.vision import auxiliary, blocks
 
 # Ratios of CPU time on one thread, and of peak memory. Only tensors that a step allocates are counted, so the memory is
@@ -78,8 +79,7 @@ def ratios(options: pages.Options) -> dict[str, float]:
     peaks = {name: float(peak_bytes(own[name])) for name in (PEER, *SPACES)}
     numbers = {f"cpu_{name}": pages.ratio(times[name], times[PEER]) for name in own if name != PEER}
     numbers |= {f"memory_{name}": peaks[name] / peaks[PEER] for name in SPACES}
-    from_images = computations(net, 0, images, labels, torch.Generator().manual_seed(0))
-    numbers["forward_mode_memory_block0"] = peak_bytes(from_images["jvp"]) / peak_bytes(from_images[PEER])
+    numbers["forward_mode_memory_block0"] = peak_bytes(partial(follow_noise, net, images, labels)) / peaks[PEER]
     numbers["seconds_backpropagation"] = median(times[PEER])
     return numbers | {"megabytes_backpropagation": peaks[PEER] / 2**20}
 
@@ -101,6 +101,14 @@ def backpropagation(net: Net, images: Tensor, labels: Tensor) -> tuple[Tensor, .
     """Compute the gradients of the network by ordinary backpropagation, to which all other steps are compared."""
     loss = cross_entropy(torch.nn.Sequential(*net.blocks, net.auxiliaries[-1])(images), labels)
     return torch.autograd.grad(loss, [*net.blocks.parameters(), *net.auxiliaries[-1].parameters()])
+
+
+def follow_noise(net: Net, images: Tensor, labels: Tensor) -> Tensor:
+    """Compute one Jacobian-vector product, along noise at the output of the first block."""
+    tail = torch.nn.Sequential(*net.blocks[1:], net.auxiliaries[-1])
+    with torch.no_grad(), frozen_statistics(net):
+        features = net.blocks[0](images)
+        return compute_jvp(lambda moved: cross_entropy(tail(moved), labels), features, torch.randn_like(features))
 
 
 def step(net: Net, images: Tensor, labels: Tensor, method: Method) -> Estimate:

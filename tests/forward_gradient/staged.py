@@ -201,22 +201,34 @@ class Masked(nn.Module):
         return self.last((features * is_even).sum(1))
 
 
-def train_masked(name):
+def cut_masked(is_hugging_face):
+    if not is_hugging_face:
+        return split(Masked().double(), ["layers.1", "last"])
+    from transformers import LlamaConfig, LlamaForSequenceClassification
+
+    sizes = {"hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 2, "num_attention_heads": 2}
+    config = LlamaConfig(vocab_size=9, pad_token_id=0, num_labels=3, **sizes)
+    return split(LlamaForSequenceClassification(config).double())
+
+
+def train_masked(name, is_hugging_face):
     """Return the weights after training on padded batches, in two stages if there are ranks."""
     torch.manual_seed(0)
     loader = []
     for tokens in (5, 5, 7):
         mask = torch.arange(tokens) < torch.randint(1, tokens, (4, 1))
         loader.append({"inputs": torch.randint(9, (4, tokens)), "attention_mask": mask, "labels": torch.arange(4) % 3})
-    blocks, classifier = split(Masked().double(), ["layers.1", "last"])
+    blocks, classifier = cut_masked(is_hugging_face)
     auxiliaries = [*heads.linear(heads.shapes(blocks, **loader[0]), 3), classifier]
+    if METHODS[name].guess == "random":
+        auxiliaries[0] = None
     with contextlib.ExitStack() as stack:
         if dist.is_initialized():
             mine = slice(dist.get_rank(), dist.get_rank() + 1)
-            net = stack.enter_context(Stage(blocks[mine], auxiliaries[mine], METHODS[name]))
+            net = stack.enter_context(Stage(blocks[mine], auxiliaries[mine], METHODS[name], noise=make_noise()))
             loader = net.receive(loader)
         else:
-            net = ForwardGradient(blocks, auxiliaries, METHODS[name])
+            net = ForwardGradient(blocks, auxiliaries, METHODS[name], noise=make_noise())
         optimizer = torch.optim.SGD(net.parameters(), 0.1)
         for batch in loader:
             net.backward(**batch)

@@ -6,19 +6,22 @@ import copy
 import itertools
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
 import torch
 from torch import Tensor, nn
-from torch.func import jvp, vmap
+from torch.func import functional_call, jvp, vmap
 from torch.nn import functional
+from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils._python_dispatch import TorchDispatchMode
 
 from forward_gradient.conftest import SPACES, Net, assert_as_reference, assert_same, generator, small_net
 from unlocked.errors import SettingError
-from unlocked.forward_gradient import Method, forward_mode
+from unlocked.forward_gradient import ForwardGradient, Method, forward_mode, split
 from unlocked.forward_gradient.derivatives import FewPasses
+from unlocked.forward_gradient.memory import peak_bytes
 
 CELLS = list(itertools.product(("global", "local"), ("random", "local", "ntk", "fixed_ntk"), SPACES))
 
@@ -215,3 +218,64 @@ def test_a_batch_of_ignored_labels_has_no_slope():
         return forward_mode.per_sample_losses(functional.cross_entropy, logits, torch.full((2,), -100))
 
     assert forward_mode.compute_jvp(losses, torch.ones(2, 3), torch.eye(2, 3)).tolist() == [0, 0]
+
+
+CLASSIC = Method("global", "random", "weight", per_block=True, mode="forward_mode")
+
+
+def build_deep(kind: str, depth: int) -> tuple[nn.Sequential, Tensor]:
+    """Return a net and a batch, whose activations (or for `wide` its weights) take most of the memory."""
+    torch.manual_seed(0)
+    if kind == "attention":
+        layers = [nn.TransformerEncoderLayer(8, 2, 32, 0, batch_first=True) for _ in range(depth)]
+        return nn.Sequential(*layers, nn.Flatten(), nn.Linear(128, 3)), torch.randn(256, 16, 8)
+    width, samples = (128, 4) if kind == "wide" else (8, 4096)
+    layers = [nn.Sequential(nn.Linear(width, width), nn.Tanh()) for _ in range(depth)]
+    return nn.Sequential(*layers, nn.Identity(), nn.Linear(width, 3)), torch.randn(samples, width)
+
+
+@pytest.mark.parametrize("kind", ["dense", "wide", "attention"])
+@pytest.mark.parametrize("depth", [2, 8])
+def test_the_classic_forward_gradient_needs_the_memory_of_a_plain_product(kind: str, depth: int) -> None:
+    model, inputs = build_deep(kind, depth)
+    labels = torch.arange(len(inputs)) % 3
+    plain = []
+
+    def loss(weights: dict[str, Tensor]) -> Tensor:
+        return functional.cross_entropy(functional_call(model, weights, (inputs,)), labels)
+
+    def step_plainly() -> None:
+        weights = {name: parameter.detach() for name, parameter in model.named_parameters()}
+        noise = {name: torch.randn_like(weight) for name, weight in weights.items()}
+        with sdpa_kernel(SDPBackend.MATH):
+            slope = jvp(loss, (weights,), (noise,))[1]
+        plain.extend(slope * direction for direction in noise.values())
+
+    net = ForwardGradient([model], [None], CLASSIC)
+    peaks = []
+    for step in (step_plainly, lambda: net.backward(inputs, labels)):
+        torch.manual_seed(1)
+        peaks.append(peak_bytes(step))
+    torch.testing.assert_close([parameter.grad for parameter in model.parameters()], plain, rtol=1e-3, atol=1e-5)
+    assert peaks[1] < 1.2 * peaks[0]
+
+
+def test_the_memory_of_blocks_does_not_grow_with_their_number_or_depth() -> None:
+    peaks = []
+    for depth, at in ((3, [1, 2, 3]), (7, [*range(1, 8)]), (9, [4, 8, 9])):
+        model, inputs = build_deep("dense", depth)
+        blocks, classifier = split(model, at)
+        net = ForwardGradient(blocks, [*[None] * (len(at) - 1), classifier], CLASSIC)
+        peaks.append(peak_bytes(partial(net.backward, inputs, torch.arange(len(inputs)) % 3)))
+    assert max(peaks) < 1.3 * peaks[0]
+
+
+@pytest.mark.parametrize(
+    ("auxiliary", "method", "named"),
+    [(nn.Linear(4, 3), CLASSIC, "backpropagation"), (None, Method("global", "local"), "auxiliaries")],
+)
+def test_a_single_block_is_refused_where_it_has_no_estimate(
+    auxiliary: nn.Module | None, method: Method, named: str
+) -> None:
+    with pytest.raises(SettingError, match=named):
+        ForwardGradient([nn.Linear(4, 4)], [auxiliary], method).backward(torch.ones(3, 4), torch.arange(3))

@@ -307,6 +307,7 @@ def test_the_snippets_of_the_page_run() -> None:
     [
         ("own_model_forward_gradient.py 1", "random guess, weights"),
         pytest.param("encoder_forward_gradient.py --seeds 1 --epochs 1", "frozen blocks", marks=pytest.mark.long),
+        pytest.param("lora_forward_gradient.py", "test accuracy", marks=pytest.mark.long),
         ("forward_mode_memory.py", "forward mode   ratio"),
     ],
 )

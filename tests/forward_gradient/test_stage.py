@@ -73,9 +73,17 @@ def test_what_only_another_stage_would_update_is_refused(case, launch):
     assert launch(2, staged.refuse_hidden, case) == [True, True]
 
 
-@pytest.mark.parametrize("name", ["local learning", "tangents of weights"])
-def test_masks_cross_the_stages(name, launch):
-    torch.testing.assert_close(launch(2, staged.train_masked, name)[0], staged.train_masked(name))
+@pytest.mark.parametrize(
+    "case",
+    [
+        ("local learning", False),
+        ("tangents of noise", False),
+        pytest.param(("tangents of weights", True), marks=pytest.mark.long),
+    ],
+    ids=str,
+)
+def test_masks_cross_the_stages(case, launch):
+    torch.testing.assert_close(launch(2, staged.train_masked, *case)[0], staged.train_masked(*case))
 
 
 def test_a_stage_is_an_ordinary_module(launch):

@@ -254,7 +254,7 @@ def test_refuses_scores_that_are_no_tensor() -> None:
         def forward(self, inputs: Tensor) -> dict[str, Tensor]:  # as heads of transformers do
             return {"logits": super().forward(inputs)}
 
-    net = ForwardGradient([nn.Linear(6, 8)], [Scores(8, 4)], Method("global", "local"))
+    net = ForwardGradient([nn.Linear(6, 8)], [Scores(8, 4)], Method("global", "global"))
     with pytest.raises(SettingError, match="auxiliary = 'Scores': gives a dict: it must give one tensor, so wrap it"):
         net.backward(*batch())
 

@@ -66,6 +66,11 @@ def check_self_contained(stage: ForwardGradient) -> None:
     own = {*stage.modules()}
     for module in stage.modules():
         for name, value in vars(module).items():
-            if any(isinstance(leaf, nn.Module) and leaf not in own for leaf in tree_leaves(value)):
+            if any(isinstance(leaf, nn.Module) and leaf not in own and _has_state(leaf) for leaf in tree_leaves(value)):
                 right = "is a module outside this stage, which sees no batch here: pass masks as side inputs"
                 raise SettingError("attribute", f"{type(module).__name__}.{name}", right)
+
+
+def _has_state(module: nn.Module) -> bool:
+    """Return whether a module is more than a function, which Hugging Face wraps in modules."""
+    return bool(module.state_dict()) or not vars(module).keys() <= vars(nn.Module()).keys()

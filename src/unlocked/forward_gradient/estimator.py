@@ -51,7 +51,7 @@ class Estimate:
             `probes.<k>.<parameter>` and, if the loss is a module, `loss.<parameter>`. Parameters without a gradient,
             such as those that the batch does not use, are absent; an optimiser must leave them unchanged, without
             weight decay.
-        losses: The loss of every block's auxiliary net, (K,). The last one is the loss of the whole net.
+        losses: The loss of every auxiliary net that is not None, (K,). The last one is the loss of the whole net.
         correct: The number of correct predictions of every block's auxiliary net, (K,); 0 if the labels are not
             classes.
         coefficients: Keyed by `blocks.<k>.<tensor>`, where the tensor is a parameter's name or `output`. The shape is
@@ -77,7 +77,7 @@ class Estimate:
 
 def estimate(
     blocks: Sequence[nn.Module],
-    auxiliaries: Sequence[nn.Module],
+    auxiliaries: Sequence[nn.Module | None],
     inputs: Tensor,
     labels: Any,
     method: Method,
@@ -104,7 +104,8 @@ def estimate(
         blocks: K modules in a chain. Each takes one tensor and returns one tensor.
         auxiliaries: K modules. The k-th computes logits (N, ...) from the output of block k; the last one is the
             classifier of the whole net. For a redrawn guess such as `ntk`, the caller re-initialises them before every
-            call, with `guesses.redraw_`.
+            call, with `guesses.redraw_`. Those that the method does not use may be None. Without a classifier, the last
+            block gives the logits and is estimated like the others.
         inputs: The batch, (N, ...).
         labels: The labels, (N, ...).
         method: Target, guess, space and options of the estimator.
@@ -133,7 +134,7 @@ def estimate(
     """
     estimation = _Estimation(
         blocks,
-        auxiliaries,
+        passes.fill_absent(auxiliaries),
         guess_auxiliaries,
         inputs,
         labels,
@@ -146,11 +147,13 @@ def estimate(
         probes or (),
         guess_states or (),
         _relay or Relay(),
-        {} if cosines else None,
+        measures.Cosines() if cosines else None,
     )
     notes = estimation.check()
     # not only in the forward passes, since checkpoints repeat those during the backward passes
-    frozen = [] if update_statistics else [*blocks, *auxiliaries, *(guess_auxiliaries or ()), *(probes or ())]
+    frozen = (
+        [] if update_statistics else [*blocks, *estimation.auxiliaries, *(guess_auxiliaries or ()), *(probes or ())]
+    )
     with torch.enable_grad(), never_reentrant(), passes.frozen_statistics(*frozen), estimation.followed():
         return estimation.run(notes)
 
@@ -185,11 +188,19 @@ class _Estimation:
     probes: Sequence[nn.Module]
     guess_states: Sequence[dict[Any, Any]]
     relay: Relay
-    cosines: dict[int, list[Tensor]] | None
+    cosines: measures.Cosines | None
 
     def __post_init__(self) -> None:
         method = self.method
         self.space = spaces.select_space(method)
+        self._check_nets()
+        if self.relay.is_last and isinstance(self.auxiliaries[-1], passes.Absent):
+            # The exact gradient goes to a further block, which has no parameters.
+            self.blocks = [*self.blocks, nn.Identity()]
+            self.auxiliaries = [*self.auxiliaries, nn.Identity()]
+        if method.is_projected and self.relay.is_last and self.relay.offset + len(self.blocks) == 1:
+            right = "would be backpropagation, as the last block is exact: cut the net, or pass [model] and [None]"
+            raise SettingError("blocks", 1, right)
         self.last = len(self.blocks) - 1 if self.relay.is_last else len(self.blocks)
         compared = self.measure and method.trains_blocks
         self.is_exact = not (method.is_projected or compared)  # parameters get the target itself, not a projection
@@ -198,6 +209,9 @@ class _Estimation:
         self.is_chained = is_asked and method.mode == "projection"
         # the gradient of every auxiliary loss is propagated back through its block, to the previous one
         self.hands_back = method.trains_blocks and method.of_target.uses_next and method.mode == "projection"
+        # noise in the weights needs no backward pass through a block
+        is_noise = method.of_guess.source == "noise" and method.space == "weight"
+        self.is_forward_only = is_noise and method.mode == "forward_mode"
         self.heads: dict[int, HeadPass] = {}
         self.probed: dict[int, HeadPass] = {}
         self.gradients: Tensors = {}
@@ -206,10 +220,12 @@ class _Estimation:
         self.measured: measures.Measures = {}
         self.waiting: list[BlockPass] = []  # blocks whose estimates are postponed
 
-    def check(self) -> tuple[str, ...]:
-        """Raise `SettingError` for what cannot work, before any computation. Returns the notes of the `Estimate`."""
+    def _check_nets(self) -> None:
         method = self.method
         check_one_per_block("auxiliaries", self.auxiliaries, self.blocks)
+        are_used = method.of_target.trains_heads or method.of_guess.source == "head"
+        if are_used and any(isinstance(auxiliary, passes.Absent) for auxiliary in self.auxiliaries):
+            raise SettingError("auxiliaries", None, f"are needed for target {method.target} and guess {method.guess}")
         check_probes(self.probes, self.blocks)
         if self.guess_auxiliaries is not None:
             if method.of_guess.source != "head" or method.of_guess.trains_heads:
@@ -217,6 +233,10 @@ class _Estimation:
             check_one_per_block("guess_auxiliaries", self.guess_auxiliaries, self.blocks)
         if method.of_guess.takes_block:
             check_one_per_block("guess_states", self.guess_states, self.blocks)
+
+    def check(self) -> tuple[str, ...]:
+        """Raise `SettingError` for what cannot work, before any computation. Returns the notes of the `Estimate`."""
+        method = self.method
         if method.mode == "forward_mode" and self.measure:
             raise SettingError("measure", True, "needs mode projection: forward_mode never forms the target")
         method.check_precision(self.precision)
@@ -258,7 +278,7 @@ class _Estimation:
         truth = {name: gradient for name, gradient in self.truth.items() if name in self.gradients}
         self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, truth)
         result = Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *of_probes)
-        result.cosines = {index: torch.stack(several).mean() for index, several in (self.cosines or {}).items()}
+        result.cosines = self.cosines.compute_means() if self.cosines else {}
         return result
 
     def _forward(self, index: int, inputs: Tensor) -> BlockPass:
@@ -272,6 +292,7 @@ class _Estimation:
                 update=self.update,
                 precision=self.precision,
                 record_calls=self.space.needs_calls and not (self.is_exact or is_last),
+                keep_activations=is_last or not self.is_forward_only,
             )
 
     def _process_block(self, step: BlockPass, arriving: Tensor | None) -> Tensor | None:
@@ -327,6 +348,13 @@ class _Estimation:
         index = step.index
         is_last = step.index == self.last
         batch = step.outputs, self.labels, self.loss
+        if index < len(self.probes):
+            with TorchGenerators([step.outputs.device]).forked():
+                probed = passes.run_head(self.probes[index], *batch, gradient=False, train=True, update=self.update)
+            self.probed[index] = probed
+            self._keep(self._name("probes", step), probed.gradients)
+        if isinstance(self.auxiliaries[index], passes.Absent):
+            return
         guessing = method.of_guess.source == "head" and not is_last
         other = self.guess_auxiliaries[index] if guessing and self.guess_auxiliaries is not None else None
         used = method.of_target.trains_heads or is_last or (guessing and other is None)
@@ -351,11 +379,6 @@ class _Estimation:
             ).output_gradient
         if self.hands_back and step.inputs.requires_grad and step.own is not None:
             [chain[-2].of_next] = step.backpropagate(step.own, [step.inputs])
-        if index < len(self.probes):
-            with TorchGenerators([step.outputs.device]).forked():
-                probed = passes.run_head(self.probes[index], *batch, gradient=False, train=True, update=self.update)
-            self.probed[index] = probed
-            self._keep(self._name("probes", step), probed.gradients)
 
     def _guesses(self, step: BlockPass) -> Iterator[dict[str, Vector]]:
         """Yield the guesses of one block, tangent by tangent. Tensors that share a coefficient are yielded together."""
@@ -420,6 +443,8 @@ class _Estimation:
                 if self.measure and name not in coefficients:
                     alignment.add(name, step.vectors[name], guess, c)
                 coefficients.setdefault(name, []).append(c)
+        if self.cosines:
+            self.cosines.reduce_targets(self.space.per_sample)
         mean = {name: tensor / tangents for name, tensor in total.items()} if tangents > 1 else total
         gradients = {} if step.is_cut_off else self.space.gradients(step, mean)
         self._keep(place, gradients)
@@ -442,8 +467,7 @@ class _Estimation:
         if not is_formed:
             return coefficient(self._directional_derivatives(step, guesses), *products)
         if self.cosines is not None and self.method.is_normalised and not self.space.needs_calls:
-            square = sum(self.space.inner(step.vectors[name], [step.vectors[name]])[0] for name in guesses)
-            self.cosines.setdefault(step.index, []).append(measures.compute_cosine(products[0], square, products[1]))
+            self.cosines.add(step.index, [step.vectors[name] for name in guesses], *products)
         return coefficient(*products)
 
     def _directional_derivatives(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
@@ -473,6 +497,8 @@ def _or_zeros(gradient: Tensor | None, step: BlockPass) -> Tensor:
 
 def _stack_losses(heads: dict[int, HeadPass]) -> tuple[Tensor, Tensor]:
     """Return the losses and the numbers of correct predictions, in the order of the blocks."""
+    if not heads:  # a stage without auxiliary nets
+        return torch.zeros(0), torch.zeros(0, dtype=torch.long)
     ordered = [heads[index] for index in sorted(heads)]
     return torch.stack([head.loss for head in ordered]), torch.stack([head.correct for head in ordered])
 

@@ -19,12 +19,14 @@ from torch.nn import functional
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.derivatives import FewPasses
+from unlocked.forward_gradient.losses import IGNORED
 from unlocked.forward_gradient.passes import (
     BlockPass,
     Loss,
     auxiliary_loss,
     frozen_statistics,
     in_type_of,
+    run,
     uses_batch_statistics,
 )
 from unlocked.forward_gradient.spaces import Space, Vector
@@ -34,10 +36,9 @@ vmap = partial(torch.func.vmap, randomness="same")  # dropout has one mask for a
 CHUNK = 8  # tangents that are computed at once; each needs its own copy of the activations
 # Losses that are known to be means over samples, and can be split into the samples' shares. Custom losses may not be.
 MEAN_LOSSES = (functional.cross_entropy, functional.mse_loss, functional.l1_loss, functional.smooth_l1_loss)
-IGNORED = -100  # the label that torch's cross-entropy ignores
 
 
-def compute_jvp(function: Callable[[Tensor], Tensor], at: Tensor, along: Tensor) -> Tensor:
+def compute_jvp(function: Callable[[Any], Tensor], at: Any, along: Any) -> Tensor:
     """Return the Jacobian of `function` at the point `at`, times the direction `along`."""
     with FewPasses():
         slope: Tensor = jvp(function, (at,), (along,))[1]
@@ -62,7 +63,6 @@ def directional_derivatives(
     guesses: Mapping[str, Vector],
     *,
     loss: Loss = functional.cross_entropy,
-    one_pass: bool | None = None,
 ) -> Tensor:
     """Return <T, G> as the derivative of the loss along the guesses G: (N,) in a per-sample space, else ().
 
@@ -74,8 +74,6 @@ def directional_derivatives(
         space: The space of the guesses.
         guesses: The guesses for one or more tensors of the space, keyed by name.
         loss: A function of (logits, labels) that returns the mean over the batch.
-        one_pass: Whether to use a single Jacobian-vector product for all samples, or one per sample. None: a single one
-            where that is correct.
 
     Raises:
         SettingError: If forward mode cannot differentiate one of the modules.
@@ -83,29 +81,23 @@ def directional_derivatives(
     modules = [step.block, *tail]
     _refuse_backward_hooks(modules)
     compares_samples = isinstance(tail[-1], Predsim)
-    if one_pass is None:
-        one_pass = loss in MEAN_LOSSES and not compares_samples and not any(map(uses_batch_statistics, modules))
+    one_pass = loss in MEAN_LOSSES and not compares_samples and not any(map(uses_batch_statistics, modules))
     with torch.no_grad(), frozen_statistics(*modules):
-        outputs = space.moving(step, guesses)
+        moving = space.moving(step, guesses)
 
-        def losses(amount: Tensor) -> Tensor:
-            features = outputs(amount)
+        def losses(moved: Any) -> Tensor:
+            features = moving.outputs(moved)
             for module in tail[:-1]:
-                features = module(features)
+                features = run(module, features)
             if compares_samples:
                 return auxiliary_loss(tail[-1], features, labels, loss)[0]
             features, converted = in_type_of(tail[-1], features, labels)
             return per_sample_losses(loss, tail[-1](features), converted)
 
-        zeros = step.outputs.new_zeros(len(step.inputs) if space.per_sample else ())
-
-        def along(direction: Tensor) -> Tensor:
-            return compute_jvp(losses, zeros, direction)
-
-        ones = torch.ones_like(zeros)
+        along = partial(compute_jvp, losses, moving.at)
         if space.per_sample and not one_pass:
-            return vmap(lambda row: along(row).sum(), chunk_size=CHUNK)(torch.diag(ones))
-        return along(ones) if space.per_sample else along(ones).sum()
+            return vmap(lambda row: along(row).sum(), chunk_size=CHUNK)(torch.diag(moving.along))
+        return along(moving.along) if space.per_sample else along(moving.along).sum()
 
 
 def _refuse_backward_hooks(modules: Sequence[nn.Module]) -> None:

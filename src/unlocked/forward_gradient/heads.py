@@ -127,6 +127,21 @@ def linear(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
     return [_head("linear", shape, classes) for shape in shapes]
 
 
+def per_token(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
+    """Create auxiliary nets that predict for each token, by normalisation and a linear layer.
+
+    Their logits are (N, tokens, classes), which the functions of `losses` take.
+
+    Args:
+        shapes: The shapes (tokens, features) of the blocks' outputs, from `shapes`.
+        classes: The number of classes, or of words for a language model.
+
+    Returns:
+        One auxiliary net per shape.
+    """
+    return [nn.Sequential(nn.LayerNorm(shape[-1]), nn.Linear(shape[-1], classes)) for shape in shapes]
+
+
 def cnn(shapes: Sequence[Shape], classes: int, hidden: int = 32) -> list[nn.Module]:
     """Create the paper's convolutional auxiliary nets, for outputs of shape (channels, height, width).
 

@@ -5,10 +5,12 @@ All of them follow from inner products, which a space can compute without formin
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 
 import torch
 from torch import Tensor
+from torch.linalg import vector_norm
 
 from unlocked.forward_gradient.projection import upcast
 from unlocked.forward_gradient.spaces import Space, Vector
@@ -50,6 +52,44 @@ def from_products(product: Tensor, target: Tensor, guess: Tensor, difference: Te
         "target_norm": target_norm,
         "guess_norm": guess_norm,
     }
+
+
+class Cosines:
+    """Collects the cosines of all blocks in a few operations, each of which is a kernel launch on a GPU."""
+
+    def __init__(self) -> None:
+        self._targets: list[list[Tensor]] = []  # of the current block, by coefficient
+        self._blocks: list[int] = []  # this and the others have an entry per coefficient
+        self._products: list[Tensor] = []
+        self._squares: list[Tensor] = []
+        self._norms: list[Tensor] = []
+
+    def add(self, block: int, targets: list[Tensor], product: Tensor, square: Tensor) -> None:
+        """Add the targets that share a coefficient, with <T, G> and ‖G‖²: (N,) in a per-sample space, else ()."""
+        self._targets.append([upcast(target) for target in targets])
+        self._blocks.append(block)
+        self._products.append(product)
+        self._squares.append(square)
+
+    def reduce_targets(self, per_sample: bool) -> None:
+        """Replace the targets so far by their norms, so that they are freed with their block."""
+        groups, self._targets = self._targets, []
+        if per_sample:
+            self._norms += [vector_norm(target.reshape(len(target), -1), dim=1) for [target] in groups]
+        elif groups:
+            norms = iter(torch._foreach_norm([target for group in groups for target in group]))
+            for group in groups:
+                own = [next(norms) for _ in group]
+                self._norms.append(vector_norm(torch.stack(own)) if len(own) > 1 else own[0])
+
+    def compute_means(self) -> dict[int, Tensor]:
+        """Return the mean cosine of each block over its coefficients."""
+        if not self._blocks:
+            return {}
+        norms = torch.stack(self._norms)
+        cosines = compute_cosine(torch.stack(self._products), norms * norms, torch.stack(self._squares))
+        counts = Counter(self._blocks)
+        return {block: own.mean() for block, own in zip(counts, cosines.split([*counts.values()]), strict=True)}
 
 
 class Alignment:

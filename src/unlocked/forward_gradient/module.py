@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 import functools
 import operator
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import torch
@@ -23,7 +23,7 @@ from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, c
 from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.measures import Measures
 from unlocked.forward_gradient.method import Method
-from unlocked.forward_gradient.passes import Loss, run, trainable
+from unlocked.forward_gradient.passes import Loss, fill_absent, run, trainable, uncompiled
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
 
@@ -50,6 +50,8 @@ class ForwardGradient(nn.Module):
     Args:
         blocks: K modules in a chain. Each takes one tensor and returns one tensor.
         auxiliaries: K modules. The k-th computes logits from the output of block k; the last one is the classifier.
+            Those that the method does not use may be None. Without a classifier, the last block gives the logits and is
+            estimated like the others: `ForwardGradient([model], [None], method)` has no exact gradient.
         method: Target, guess, space and options of the estimator.
         loss: A function of (logits, labels) that returns the mean over the batch.
         noise: A function that draws random guesses, called as `noise(shape, dtype, device)` (see `estimate`). By
@@ -82,7 +84,7 @@ class ForwardGradient(nn.Module):
     def __init__(
         self,
         blocks: Sequence[nn.Module],
-        auxiliaries: Sequence[nn.Module],
+        auxiliaries: Sequence[nn.Module | None],
         method: Method,
         loss: Loss = cross_entropy,
         noise: guesses.Draw | None = None,
@@ -93,7 +95,7 @@ class ForwardGradient(nn.Module):
             raise SettingError("method", method, 'must be a Method, such as Method("global", "local")')
         check_one_per_block("auxiliaries", auxiliaries, blocks)
         self.blocks = nn.ModuleList(blocks)
-        self.auxiliaries = nn.ModuleList(auxiliaries)
+        self.auxiliaries = nn.ModuleList(fill_absent(auxiliaries))
         *local, classifier = self._with_classifier(self.auxiliaries)
         drawn = nn.ModuleList(local if method.of_guess.redrawn else ())
         is_shared = not {*self.blocks.parameters(), *classifier.parameters()}.isdisjoint(drawn.parameters())
@@ -140,7 +142,7 @@ class ForwardGradient(nn.Module):
         """
         inputs, side = self._check_batch(inputs, side)
         if labels is not None and torch.is_grad_enabled():
-            return _uncompiled(self._loss)(inputs, labels, side)
+            return uncompiled(self._loss)(inputs, labels, side)
         with side_inputs.passing(side, [self.blocks, self.auxiliaries]):
             for block in self.blocks:
                 inputs = run(block, inputs)
@@ -148,7 +150,7 @@ class ForwardGradient(nn.Module):
         if labels is not None:
             return self.loss(logits, labels)
         is_estimate = (self.method.target, self.method.guess) != ("global", "global")
-        return _uncompiled(_refuse_backward)(logits) if is_estimate and logits.requires_grad else logits
+        return uncompiled(_refuse_backward)(logits) if is_estimate and logits.requires_grad else logits
 
     def _check_batch(self, inputs: Tensor | None, side: Side) -> tuple[Tensor, Side]:
         """Return the input of the first block and the side inputs, all of which some module must take."""
@@ -174,7 +176,7 @@ class ForwardGradient(nn.Module):
             **side: Side inputs.
 
         Returns:
-            The loss of every block's auxiliary net, (K,). The last one is the loss of the whole net.
+            The loss of every auxiliary net that is not None, (K,). The last one is the loss of the whole net.
 
         Raises:
             SettingError: If the net is wrapped in DistributedDataParallel, which would not average these gradients, or
@@ -232,7 +234,7 @@ class ForwardGradient(nn.Module):
             if parameter.requires_grad:  # if blocks share it, their estimates are added
                 parts = [part for part in (gradients.get(parameter), self.last.gradients.get(name)) if part is not None]
                 gradients[parameter] = functools.reduce(operator.add, parts) if parts else None
-        return with_gradients(self.last.losses[-1], gradients)
+        return with_gradients(self.last.losses[-1:].sum(), gradients)
 
     def _check_auxiliaries_learn(self) -> None:
         """Raise `SettingError` if the blocks are updated step after step, but never the auxiliary nets."""
@@ -286,10 +288,6 @@ class ForwardGradient(nn.Module):
                 _relay=self.relay,
                 **options,
             )
-
-
-def _uncompiled(function: Callable[..., Tensor]) -> Callable[..., Tensor]:
-    return torch.compiler.disable(function) if torch.compiler.is_compiling() else function
 
 
 def _refuse_backward(logits: Tensor) -> Tensor:

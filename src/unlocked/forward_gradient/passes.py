@@ -14,7 +14,8 @@ from weakref import WeakSet
 
 import torch
 from torch import Tensor, nn
-from torch.autograd.graph import GradientEdge, get_gradient_edge
+from torch.autograd.graph import GradientEdge, get_gradient_edge, saved_tensors_hooks
+from torch.nn.functional import cross_entropy
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parameter import is_lazy
 
@@ -33,6 +34,15 @@ COPYING = (
     *(nn.Linear, nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.Embedding, nn.AdaptiveAvgPool2d, nn.MaxPool2d, ResidualBlock),
     *(nn.BatchNorm1d, nn.BatchNorm2d, nn.GroupNorm, nn.LayerNorm, nn.Tanh, nn.GELU, Quarters),
 )
+
+
+class Absent(nn.Identity):
+    """Stands for an auxiliary net that was given as None."""
+
+
+def fill_absent(auxiliaries: Sequence[nn.Module | None]) -> list[nn.Module]:
+    """Return the auxiliary nets with `Absent` in place of None."""
+    return [Absent() if auxiliary is None else auxiliary for auxiliary in auxiliaries]
 
 
 @dataclass
@@ -109,6 +119,7 @@ def forward(
     *,
     chained: bool,
     record_calls: bool = False,
+    keep_activations: bool = True,
     update: bool = False,
     precision: str = "float32",
 ) -> BlockPass:
@@ -121,6 +132,7 @@ def forward(
         chained: Make gradients available at the block's inputs too, except for the first block, whose inputs are the
             data.
         record_calls: Record the calls of all layers that own parameters.
+        keep_activations: If false, the graph only tells which parameters were used, and allows no backward pass.
         update: Let BatchNorm update its running statistics, once.
         precision: `bfloat16` runs the block under autocast; the outputs are converted back to the type of the inputs.
     """
@@ -130,6 +142,8 @@ def forward(
         stack.enter_context(check_inputs_intact(inputs, "block", block))
         if not update:
             stack.enter_context(frozen_statistics(block))
+        if not keep_activations:
+            stack.enter_context(saved_tensors_hooks(lambda _: None, lambda nothing: nothing))
         calls = stack.enter_context(_recorded(block, len(inputs))) if record_calls else []
         stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=low))
         outputs = run(block, copy_if_modified(block, inputs))
@@ -141,11 +155,26 @@ def forward(
 
 def run(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor:
     """Return the outputs of a block, or another `kind` of module. Raises `SettingError` if they are not one tensor."""
-    outputs = module(inputs)
+    outputs = pick_logits(module(inputs))
     if not isinstance(outputs, Tensor):
         right = f"gives a {type(outputs).__name__}: it must give one tensor, so wrap it in a module that picks it"
         raise SettingError(kind, type(module).__name__, right)
     return outputs
+
+
+def uncompiled(function: Callable[..., Tensor]) -> Callable[..., Tensor]:
+    """Return the function, which `torch.compile` leaves as it is. Unlike its decorator, this imports no compiler."""
+    return torch.compiler.disable(function) if torch.compiler.is_compiling() else function
+
+
+def is_hugging_face(module: nn.Module) -> bool:
+    """Return whether a module is or contains a model of Hugging Face, or the first block of one."""
+    return any(hasattr(inner, "main_input_name") for inner in module.modules())
+
+
+def pick_logits(outputs: Any) -> Any:
+    """Return the logits among the outputs of a model of Hugging Face, and other outputs as they are."""
+    return outputs.logits if isinstance(outputs, dict) and hasattr(outputs, "logits") else outputs
 
 
 def check_own_leaves(kind: str, module: nn.Module, inputs: Tensor, outputs: Tensor) -> None:
@@ -156,7 +185,7 @@ def check_own_leaves(kind: str, module: nn.Module, inputs: Tensor, outputs: Tens
     if outputs.grad_fn is None or module in FOLLOWED:
         return
     leaves = [*find_leaves(outputs)]
-    if any(hasattr(inner, "main_input_name") for inner in module.modules()):
+    if is_hugging_face(module):
         # For its checkpoints, Hugging Face makes the embedded inputs a leaf.
         leaves = [leaf for leaf in leaves if isinstance(leaf, nn.Parameter)]
     if not {id(inputs), *map(id, module.parameters())}.issuperset(map(id, leaves)):
@@ -253,6 +282,10 @@ def auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Los
     """Return the loss () of an auxiliary net on a block's outputs, and its logits."""
     outputs, labels = in_type_of(auxiliary, outputs, labels)
     logits = run(auxiliary, copy_if_modified(auxiliary, outputs), "auxiliary")
+    is_per_token = logits.dim() == 3 and getattr(labels, "shape", None) == logits.shape[:2] != logits.shape[::2]
+    if is_per_token and loss is cross_entropy:
+        right = "is for one label per sample: take losses.token_cross_entropy or losses.next_token_cross_entropy"
+        raise SettingError("loss", "cross_entropy", right)
     mean = loss(logits, labels)
     return auxiliary.loss(outputs, logits, labels, mean) if isinstance(auxiliary, Predsim) else mean, logits
 

@@ -39,7 +39,7 @@ def forward_mode_context(
     mha.set_fastpath_enabled(False)
     try:
         with sdpa_kernel(SDPBackend.MATH), same_draws([*blocks, *auxiliaries], inputs.device):
-            if rehearse and any(map(_has_random_layers, [*blocks, *auxiliaries])):
+            if rehearse and any(map(_has_random_layers, [*[*blocks][1:], *auxiliaries])):  # block 0 runs first anyway
                 _rehearse(blocks, auxiliaries, inputs)
             yield
     except RuntimeError as error:  # includes NotImplementedError

@@ -7,8 +7,9 @@ gradients.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
+import torch
 from torch import Tensor, nn
 from torch.func import functional_call
 
@@ -21,6 +22,7 @@ from unlocked.forward_gradient.passes import (
     Tensors,
     copy_if_modified,
     forward_hooks,
+    pick_logits,
     trainable,
     uses_batch_statistics,
 )
@@ -28,7 +30,14 @@ from unlocked.forward_gradient.per_sample import Contributions, Use, is_known, u
 from unlocked.forward_gradient.projection import scale
 
 Vector: TypeAlias = Any  # target or guess for one tensor of a space: a tensor, or `Contributions`
-Moving: TypeAlias = Callable[[Tensor], Tensor]
+
+
+class Moving(NamedTuple):
+    """A block's `outputs` as a function of tensors that are `at` a point and move `along` a direction."""
+
+    outputs: Callable[[Any], Tensor]
+    at: Any
+    along: Any
 
 
 class AveragedWeight:
@@ -78,17 +87,22 @@ class AveragedWeight:
         return step.of_used(tensors)
 
     def moving(self, step: BlockPass, guesses: Mapping[str, Vector]) -> Moving:
-        """Return a function that computes the block's outputs when tensors of the space move along their guesses.
+        """Return how the block's outputs depend on tensors of the space that move along their guesses.
 
-        Its argument is how far they move, as a multiple of the guess: (N,) in a per-sample space, else (). Only this
+        In a per-sample space, what moves is the multiple (N,) of its guess that is added for each sample. Only this
         space supports guesses for several tensors at once.
         """
 
-        def outputs(amount: Tensor) -> Tensor:
-            moved = {name: step.parameters[name].detach() + scale(amount, guess) for name, guess in guesses.items()}
-            return functional_call(step.block, moved, (copy_if_modified(step.block, step.inputs.detach()),))
+        def outputs(moved: Tensors) -> Tensor:
+            inputs = copy_if_modified(step.block, step.inputs.detach())
+            return pick_logits(functional_call(step.block, moved, (inputs,)))
 
-        return outputs
+        at = {name: step.parameters[name].detach() for name in guesses}
+        return Moving(outputs, at, {name: guess.to(at[name]) for name, guess in guesses.items()})
+
+    def _move_by_amount(self, step: BlockPass, outputs: Callable[[Tensor], Tensor]) -> Moving:
+        zeros = step.outputs.new_zeros(len(step.inputs) if self.per_sample else ())
+        return Moving(outputs, zeros, torch.ones_like(zeros))
 
 
 class Activity(AveragedWeight):
@@ -113,7 +127,7 @@ class Activity(AveragedWeight):
 
     def moving(self, step: BlockPass, guesses: Mapping[str, Vector]) -> Moving:
         [guess] = guesses.values()
-        return lambda amount: step.outputs.detach() + scale(amount, guess)
+        return self._move_by_amount(step, lambda amount: step.outputs.detach() + scale(amount, guess))
 
 
 class PerSampleWeight(AveragedWeight):
@@ -187,9 +201,9 @@ class PerSampleWeight(AveragedWeight):
             waiting = {layer: iter(several) for layer, several in changes.items()}
             # The changes were computed for unmoved inputs. The derivative at amount 0 is exact all the same.
             with forward_hooks([*changes], lambda layer, _, outputs: outputs + scale(amount, next(waiting[layer]))):
-                return step.block(copy_if_modified(step.block, step.inputs.detach()))
+                return pick_logits(step.block(copy_if_modified(step.block, step.inputs.detach())))
 
-        return outputs
+        return self._move_by_amount(step, outputs)
 
 
 Space = AveragedWeight

@@ -9,18 +9,22 @@ from itertools import pairwise
 from torch import nn
 
 from unlocked.errors import SettingError, choose
-from unlocked.forward_gradient import tracing
+from unlocked.forward_gradient import layers, tracing
 from unlocked.forward_gradient.parts import Origin
+from unlocked.forward_gradient.passes import is_hugging_face
 
 RESNET = ("conv1", "bn1", "relu", "maxpool", "layer1", "layer2", "layer3", "layer4", "avgpool", "fc")
 
 
-def split(model: nn.Module, at: Sequence[int | str] | int | str) -> tuple[nn.ModuleList, nn.Module]:
-    """Cut a chain of modules into blocks and a classifier.
+def split(model: nn.Module, at: Sequence[int | str] | int | str | None = None) -> tuple[nn.ModuleList, nn.Module]:
+    """Cut a model into blocks and a classifier.
 
     The parts share the parameters of the model. Run one after the other, they compute the same as the model.
 
-    In the `forward` of a module that contains a cut (all others run as they are):
+    Models of Hugging Face, also inside peft or a module of your own, are cut between their layers. The first block has
+    the embedding, and the classifier all that follows the last cut; it returns the logits.
+
+    Of other models, the `forward` of the modules that contain a cut is recorded with torch.fx:
 
     - Followed: conditions and loops on shapes, values and `isinstance`; `self.training` and other plain attributes as
       they are now; random numbers of torch, `random.random()` and `np.random.rand()`; `no_grad`, autocast, checkpoints
@@ -31,10 +35,10 @@ def split(model: nn.Module, at: Sequence[int | str] | int | str) -> tuple[nn.Mod
       activations.
 
     Args:
-        model: Any model of which one tensor with a gradient enters each block; sizes and masks may pass beside it. Its
-            `forward` is recorded with torch.fx, and may branch on shapes, values and the training mode.
+        model: Any model of which one tensor with a gradient enters each block; sizes and masks may pass beside it.
         at: The K modules before which to cut, in order, given by name, e.g. `layer3.1`. In an `nn.Sequential` and in
-            torchvision's ResNets also by position. A single cut needs no list.
+            torchvision's ResNets also by position, in Hugging Face's models by the number of the layer. A single cut
+            needs no list. None: after every layer of a model of Hugging Face.
 
     Returns:
         The K blocks, and the classifier, which is everything from the last cut on.
@@ -43,7 +47,7 @@ def split(model: nn.Module, at: Sequence[int | str] | int | str) -> tuple[nn.Mod
         SettingError: If the model cannot be cut, or if the cuts are unknown, not in order, or at the start.
     """
     at = [at] if isinstance(at, (int, str)) else at
-    *blocks, classifier = parts = _cut(model, at)
+    *blocks, classifier = parts = layers.cut(model, at) if is_hugging_face(model) else _cut(model, at or ())
     names = {parameter: name for name, parameter in model.named_parameters()}
     for index, part in enumerate(parts):
         part.origin = Origin(index, len(blocks), {names[parameter]: parameter for parameter in part.parameters()})

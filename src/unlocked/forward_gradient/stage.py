@@ -54,7 +54,7 @@ class Stage(ForwardGradient):
 
     Args:
         blocks: This stage's blocks.
-        auxiliaries: One for each block. The last one of the last stage is the classifier.
+        auxiliaries: One for each block, as for `ForwardGradient`. The last one of the last stage is the classifier.
         method: The estimator, the same on all ranks.
         loss: A function of (logits, labels) that returns the mean over the batch.
         noise: As for `ForwardGradient`.
@@ -90,7 +90,7 @@ class Stage(ForwardGradient):
     def __init__(
         self,
         blocks: Sequence[nn.Module],
-        auxiliaries: Sequence[nn.Module],
+        auxiliaries: Sequence[nn.Module | None],
         method: Method,
         loss: Loss = cross_entropy,
         noise: Draw | None = None,
@@ -281,17 +281,16 @@ class _StageRelay(Relay):
             self.send_outputs("backward", step.outputs, labels)
 
     def defer(self, step: BlockPass, moving: Moving) -> Tensor:
-        zero = step.outputs.new_zeros(())
         with torch.no_grad(), frozen_statistics(self._stage):
             self._tangents[self.offset + step.index] = compute_jvp(
-                lambda amount: self._follow(moving(amount), step.index + 1), zero, zero + 1
+                lambda moved: self._follow(moving.outputs(moved), step.index + 1), moving.at, moving.along
             )
-        return zero + 1
+        return step.outputs.new_ones(())
 
     def _follow(self, features: Tensor, first: int, labels: Any = None) -> Tensor:
         """Run features through the blocks from the `first` on. The last stage returns the loss."""
         for block in self._stage.blocks[first:]:
-            features = block(copy_if_modified(block, features))
+            features = run(block, copy_if_modified(block, features))
         return (
             auxiliary_loss(self._stage.auxiliaries[-1], features, labels, self._stage.loss)[0]
             if self.is_last

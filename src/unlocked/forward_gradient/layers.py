@@ -1,0 +1,171 @@
+"""Cuts a model of Hugging Face between its layers, which are the members of an `nn.ModuleList`.
+
+Nothing is traced. Every part calls the model itself on the batch, so masks and positions are the model's own. The
+layers before the part are skipped, the last of them returning the part's input, and the call ends after the part's last
+layer. The price is that every part embeds the batch again.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.utils._pytree import tree_map_only
+
+from unlocked._utils.generators import TorchGenerators
+from unlocked.errors import SettingError, choose
+from unlocked.forward_gradient.parts import ModelPart, SharedForward
+from unlocked.forward_gradient.passes import frozen_statistics, pick_logits, uncompiled
+
+
+def cut(model: nn.Module, at: Sequence[int | str] | None) -> list[nn.Module]:
+    """Cut a model before these layers, or after each if `at` is None. The last cut may name a module after them."""
+    stack = Stack(model, _find_layers(model, at or ()))
+    count = len(stack.layers)
+    places = {f"{stack.name}.{index}": index for index in range(count)} | dict.fromkeys(stack.around, count)
+    at = range(1, count + 1) if at is None else at
+    cuts = [place if isinstance(place, int) else places[choose("at", place, places)] for place in at]
+    if not cuts or any(a >= b for a, b in itertools.pairwise([0, *cuts, count + 1])):
+        right = f"must be in order, from layer 1 of {stack.name} to their end, {count}: block 0 also has the embedding"
+        raise SettingError("at", list(at), right)
+    before = [name for name, is_before in stack.around.items() if is_before and name != at[-1]]
+    after = [name for name in stack.around if name not in before]
+    ranges = [range(*bounds) for bounds in itertools.pairwise([0, *cuts, count])]
+    others = [before, *[[]] * (len(cuts) - 1), after]
+    return [Layers(stack, index, own, others[index], index == len(cuts)) for index, own in enumerate(ranges)]
+
+
+def _find_layers(model: nn.Module, at: Sequence[int | str]) -> str:
+    """Return the name of the list that holds the first cut or, if that has no name, of the model's only list."""
+    names = [name for name, module in model.named_modules() if isinstance(module, nn.ModuleList)]
+    if at and (holder := str(at[0]).rpartition(".")[0]) in names:
+        return holder
+    outermost = [name for name in names if not any(name.startswith(f"{other}.") for other in names)]
+    if len(outermost) != 1:
+        raise SettingError("at", list(at), f"must name layers of one of the model's lists: {', '.join(outermost)}")
+    return outermost[0]
+
+
+class Stack(SharedForward):
+    """A model and its list of layers, which has this `name`.
+
+    Attributes:
+        around: The names of the model's other modules, with whether they were registered before the layers.
+    """
+
+    def __init__(self, model: nn.Module, name: str) -> None:
+        steps = name.split(".")
+        self.holders = [".".join(steps[:length]) for length in range(len(steps))]
+        super().__init__(model, [model.get_submodule(holder) for holder in self.holders])
+        self.name = name
+        self.layers = model.get_submodule(name)
+        self.around: dict[str, bool] = {}
+        for holder, module, step in zip(self.holders, self.opened, steps, strict=True):
+            children = [*module._modules]
+            for child in children:
+                if child != step and module._modules[child] is not None:
+                    self.around[f"{holder}.{child}".lstrip(".")] = children.index(child) < children.index(step)
+
+
+class _Reached(Exception):
+    """Ends the model's `forward` at a cut."""
+
+
+class Layers(ModelPart):
+    """A part that runs its `own` layers. The first and the last also hold the `other` modules before and after them."""
+
+    shared: Stack
+
+    def __init__(self, stack: Stack, index: int, own: range, other: Sequence[str], is_last: bool) -> None:
+        super().__init__(stack, index)
+        self.own = own
+        self.is_last = is_last
+        self.is_checked = False
+        for name in (*other, *(f"{stack.name}.{layer}" for layer in own)):
+            self._adopt(stack, f"model.{name}")
+        if index == 0:
+            # Forward mode replaces parameters in the part, and the model has to see that.
+            for holder, module in zip(stack.holders, stack.opened, strict=True):
+                self.get_submodule(f"model.{holder}".rstrip("."))._parameters = module._parameters
+            self.main_input_name = getattr(stack.model, "main_input_name", "inputs")
+
+    def compile(self, *arguments: Any, **named: Any) -> None:
+        """Compile the layers in place. The code around them cannot be compiled, as it skips and ends calls."""
+        for layer in self.own:
+            self.shared.layers[layer].compile(*arguments, **named)
+
+    def forward(self, inputs: Tensor, **side: Any) -> Any:
+        return uncompiled(self._run)(inputs, side)
+
+    def _run(self, inputs: Tensor, side: dict[str, Any]) -> Any:
+        batch, rest = inputs, None
+        if self.index:
+            if self.index not in self.shared.handed:
+                raise self._out_of_turn()
+            batch, side, rest = self.shared.handed[self.index]
+        outputs = self._call_model(batch, side, inputs, rest)
+        if self.is_last:
+            outputs = pick_logits(outputs)
+        else:
+            outputs, rest = (outputs, None) if isinstance(outputs, Tensor) else (outputs[0], tuple(outputs[1:]))
+            rest = tree_map_only(Tensor, lambda tensor: _poison(tensor) if tensor.requires_grad else tensor, rest)
+            self.shared.handed[self.index + 1] = batch, side, rest
+        if self.index and not self.is_checked and torch.is_grad_enabled() and isinstance(outputs, Tensor):
+            if outputs.isnan().any() and inputs.isfinite().all():
+                raise self._refuse("later layers get more than one tensor with a gradient from earlier ones")
+            self.is_checked = True
+        return outputs
+
+    def _call_model(self, batch: Tensor, side: dict[str, Any], inputs: Tensor, rest: tuple[Any, ...] | None) -> Any:
+        """Return what this part's last layer returns or, for the classifier, the model.
+
+        `rest` is what a layer returns after its features, or None if it returns them alone.
+        """
+        generators = TorchGenerators([inputs.device])
+        drawn = generators.get_state()
+        turns = itertools.count()
+        reached = []
+
+        def call_layer(index: int, call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+            if index != next(turns):
+                raise self._refuse("it must call each layer once and in order, without layerdrop")
+            if index < self.own.start:
+                generators.set_state(drawn)  # the dropout of the embedding has had its turn
+                features = inputs if index == self.own.start - 1 else _poison(inputs)
+                return features if rest is None else (features, *rest)
+            outputs = call(*arguments, **named)
+            if index == self.own.stop - 1 and not self.is_last:
+                reached.append(outputs)
+                raise _Reached
+            return outputs
+
+        earlier = [self.shared.model.get_submodule(name) for name, is_before in self.shared.around.items() if is_before]
+        with _intercepting(self.shared.layers, call_layer), frozen_statistics(*earlier if self.index else ()):
+            with suppress(_Reached):
+                reached.append(self.shared.model(batch, **side))
+            if next(turns) != self.own.stop:
+                raise self._refuse("it must call each layer once and in order, without layerdrop")
+        return reached.pop()
+
+    def _refuse(self, reason: str) -> SettingError:
+        return SettingError("model", type(self.shared.model).__name__, f"cannot be cut at {self.shared.name}: {reason}")
+
+
+@contextmanager
+def _intercepting(layers: nn.ModuleList, function: Callable[..., Any]) -> Iterator[None]:
+    """Call `function(index, call, ...)` in place of each layer and its hooks, as `Module.compile` does."""
+    with ExitStack() as stack:
+        for index, layer in enumerate(layers):
+            stack.callback(setattr, layer, "_compiled_call_impl", layer._compiled_call_impl)
+            layer._compiled_call_impl = partial(function, index, layer._compiled_call_impl or layer._call_impl)
+        yield
+
+
+def _poison(tensor: Tensor) -> Tensor:
+    """Return NaN in this shape, without memory, in place of a value that the model should not need."""
+    return torch.full((), torch.nan, dtype=tensor.dtype, device=tensor.device).expand(tensor.shape)
