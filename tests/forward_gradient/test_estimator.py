@@ -113,11 +113,13 @@ def test_losses_and_right_answers_of_every_block() -> None:
             assert found.correct[k] == (scores.argmax(1) == net.labels).sum()
 
 
-def test_one_block_alone_is_backpropagation() -> None:
+def test_one_block_alone_is_only_for_exact_methods() -> None:
     net = small_net()
     alone = Net(net.blocks[:1], nn.ModuleList([net.auxiliaries[0]]), net.inputs, net.labels)
-    for target, guess in itertools.product(("global", "local"), ("random", "local")):
-        assert_same(alone.estimate(target, guess, "weight").gradients, alone.backpropagation(), **EXACT)
+    for target in ("global", "local"):
+        assert_same(alone.estimate(target, target, "weight").gradients, alone.backpropagation(), **EXACT)
+        with pytest.raises(SettingError, match="blocks = 1"):
+            alone.estimate(target, "random", "weight")
 
 
 @pytest.mark.parametrize(

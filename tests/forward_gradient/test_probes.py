@@ -1,7 +1,6 @@
 """Tests probes: auxiliary nets that learn beside any method without an effect on it."""
 
 import copy
-import pickle
 
 import pytest
 import torch
@@ -55,8 +54,9 @@ def test_a_wrong_number_and_shared_parameters_are_refused():
         ForwardGradient(net.blocks, net.auxiliaries, METHODS[0], probes=net.auxiliaries)
 
 
-def test_a_net_that_was_pickled_before_there_were_probes_trains():
+def test_a_net_that_was_pickled_by_an_earlier_release_trains():
     net = small_net()
     old = ForwardGradient(net.blocks, net.auxiliaries, METHODS[0])
-    del old.probes
-    assert pickle.loads(pickle.dumps(old)).backward(net.inputs, net.labels).isfinite().all()
+    loaded = ForwardGradient.__new__(ForwardGradient)
+    loaded.__setstate__({name: value for name, value in vars(old).items() if name not in ("probes", "_seen")})
+    assert loaded.backward(net.inputs, net.labels).isfinite().all()

@@ -123,6 +123,12 @@ class ForwardGradient(nn.Module):
         """Copy and pickle the net without the last estimate, which is as large as the net."""
         return {**self.__dict__, "last": None, "_alone_at": None, "_seen": {}}
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Unpickle the net, with defaults for the attributes that earlier releases did not store."""
+        super().__setstate__({"_seen": {}, **state})
+        if not hasattr(self, "probes"):
+            self.probes = None
+
     def forward(self, inputs: Tensor | None = None, labels: Any = None, **side: Any) -> Tensor:
         """Return the net's logits or, if labels are given, its loss, whose `.backward()` adds the estimate to `.grad`.
 
