@@ -218,7 +218,7 @@ class Host:
     def run(self, namespace: str) -> None:
         delay.enter(namespace)
         os.environ["GLOO_SOCKET_IFNAME"] = "eth0"
-        Memory.opened = lambda *_: None  # hosts share no memory
+        Memory.map_peer = lambda *_: None  # hosts share no memory
         self.log = BufferingHandler(10_000)
         logging.getLogger("unlocked.gossip").addHandler(self.log)
         dist.init_process_group("gloo", f"file://{self.folder}/store", rank=self.rank, world_size=len(self.job.mbit))

@@ -224,7 +224,7 @@ def share(line: socket.socket, worker: int, x: torch.Tensor, count: int) -> floa
     channel = Channel(line)
     channel.send("memory", where, mark)
     _, where, mark = channel.receive()
-    sent, back = (memory if worker == 0 else Memory.opened(x, where, mark) or memory).pair(0)
+    sent, back = (memory if worker == 0 else Memory.map_peer(x, where, mark) or memory).pair(0)
     begun = time.process_time()
     for _ in range(count):
         if worker == 0:

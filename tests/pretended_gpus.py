@@ -19,7 +19,7 @@ from unlocked.vision.data import splits
 
 CPU = torch.device("cpu")
 ACROSS = {"copy_", "_foreach_copy_", "__set__", "_has_compatible_shallow_copy_type", "_parse_to"}  # may mix devices
-WORKER_MAIN = launch.main
+WORKER_MAIN = launch.run_worker
 
 
 def tensors_in(values):
@@ -162,7 +162,7 @@ def pretended_gpus():
             patch.setattr(torch.cuda, name, replacement)
         patch.setattr(torch, "Generator", Generator)
         patch.setattr(threading.Thread, "run", run_with_gpus)
-        patch.setattr(launch, "main", worker_main)
+        patch.setattr(launch, "run_worker", worker_main)
         try:
             yield used
         finally:  # later tests may have real GPUs

@@ -54,7 +54,7 @@ def test_flat_momentum_sgd_is_torchs(momentum: float, decay: float) -> None:
     lr = 0.3
     x = parameters_to_vector(model.parameters()).detach()
     buffer = torch.zeros_like(x)
-    vector = optim.decay_vector(model, decay)
+    vector = optim.build_decay_vector(model, decay)
     matrices, rest = ([p for p in model.parameters() if (p.ndim > 1) == many] for many in (True, False))
     groups = [{"params": matrices, "weight_decay": decay}, {"params": rest, "weight_decay": 0.0}]
     theirs = torch.optim.SGD(groups, lr=lr, momentum=momentum)
@@ -107,9 +107,9 @@ def test_clipping_is_torchs(longest: float) -> None:
 
 def test_the_mean_of_losses_starts_anew() -> None:
     losses = torch.tensor([6.0, 4.0], dtype=torch.float64)
-    assert optim.mean_loss_(losses) == 1.5
+    assert optim.pop_mean_loss_(losses) == 1.5
     assert losses.tolist() == [0, 0]
-    assert optim.mean_loss_(losses) is None
+    assert optim.pop_mean_loss_(losses) is None
 
 
 def test_a_step_of_all_parameters_is_torchs_own() -> None:

@@ -543,7 +543,7 @@ def test_files_and_variables_that_a_plugin_reads_count(monkeypatch):
 
 
 def test_preloading_without_the_plugin_does_not_fix_a_runs_code(forget, monkeypatch):
-    monkeypatch.setattr(runner, "SHARED", {})
+    monkeypatch.setattr(runner, "PRELOADED_DATA", {})
     compare = f"{RING} with method=own"
     ((paper, run),) = list_pairs(plan_of(KINDS[compare][0], compare))
     forget()

@@ -55,12 +55,13 @@ class Interrupted(Exception):
 
 
 # Error numbers of failed writes.
-FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)  # full disk, quota or size limit exceeded
-IMPOSSIBLE = (errno.ENOTDIR, errno.EEXIST, errno.EISDIR, errno.ENAMETOOLONG, errno.ELOOP)  # another file is in the way
-FORBIDDEN = (errno.EROFS, errno.EACCES, errno.EPERM)  # read-only file system or no permission
+DISK_FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)  # full disk, quota or size limit exceeded
+# Another file is in the way:
+PATH_BLOCKED = (errno.ENOTDIR, errno.EEXIST, errno.EISDIR, errno.ENAMETOOLONG, errno.ELOOP)
+NOT_WRITABLE = (errno.EROFS, errno.EACCES, errno.EPERM)  # read-only file system or no permission
 # torch reports failed writes as RuntimeError; these parts of the message identify them.
-TORCH_SHARER = "unable to allocate shared memory"
-TORCH_WRITER = "inline_container.cc"  # source file that torch.save names
+TORCH_SHARED_MEMORY_ERROR = "unable to allocate shared memory"
+TORCH_SAVE_ERROR = "inline_container.cc"  # source file that torch.save names
 
 
 def storage_error(error: BaseException, folder: Path) -> StorageError | None:
@@ -68,19 +69,19 @@ def storage_error(error: BaseException, folder: Path) -> StorageError | None:
 
     `folder` is the folder that was written to; the message names it unless `error` has a more useful path.
     """
-    if TORCH_SHARER in str(error):
+    if TORCH_SHARED_MEMORY_ERROR in str(error):
         larger = "the processes of a run share its images there: docker run --shm-size=8g, or mount it larger"
         return StorageError(f"/dev/shm: {os.strerror(errno.ENOSPC)}; {larger}")
     number = error.errno if isinstance(error, OSError) else None
-    if isinstance(error, RuntimeError) and TORCH_WRITER in str(error):
+    if isinstance(error, RuntimeError) and TORCH_SAVE_ERROR in str(error):
         number = errno.ENOSPC if os.access(folder, os.W_OK) else errno.EROFS
     where = str(getattr(error, "filename", None) or folder)
     where = str(folder) if Path(where).is_relative_to(folder) else where
-    if number in FULL:
+    if number in DISK_FULL:
         return StorageError(f"{where}: {os.strerror(number)}; free some space and run again, what was recorded is kept")
-    if number in FORBIDDEN:
+    if number in NOT_WRITABLE:
         return StorageError(f"{where}: {os.strerror(number)}; make it writable, or choose another folder")
-    if number in IMPOSSIBLE:
+    if number in PATH_BLOCKED:
         exact = getattr(error, "filename", None) or folder
         return StorageError(f"{exact}: {os.strerror(number)}; remove what is there, or choose another folder")
     return None
@@ -103,7 +104,7 @@ def choose(setting: str, value: object, known: Iterable[str]) -> str:
     """
     known = list(known)
     if value not in known:
-        few = known if len(known) <= 20 else difflib.get_close_matches(str(value), known, n=3, cutoff=0.0)
-        rest = f" and {len(known) - len(few)} more" if len(few) < len(known) else ""
-        raise SettingError(setting, value, f"must be one of {', '.join(few)}{rest}")
+        listed = known if len(known) <= 20 else difflib.get_close_matches(str(value), known, n=3, cutoff=0.0)
+        rest = f" and {len(known) - len(listed)} more" if len(listed) < len(known) else ""
+        raise SettingError(setting, value, f"must be one of {', '.join(listed)}{rest}")
     return str(value)

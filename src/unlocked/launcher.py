@@ -27,7 +27,7 @@ def set_rank_variables() -> ProcessRank | None:
     if int(env.get("SLURM_STEP_NUM_TASKS", 1)) > 1 and not _is_in_interactive_shell():
         job = int(env["SLURM_JOB_ID"])
         step = int(env.get("SLURM_STEP_ID", 0))
-        env.setdefault("MASTER_ADDR", first_node(env["SLURM_STEP_NODELIST"]))
+        env.setdefault("MASTER_ADDR", parse_first_node(env["SLURM_STEP_NODELIST"]))
         env.setdefault("MASTER_PORT", str(20000 + (job + 1009 * step) % 20000))
         env.setdefault("RANK", env["SLURM_PROCID"])
         env.setdefault("LOCAL_RANK", env.get("SLURM_LOCALID", "0"))
@@ -50,6 +50,6 @@ def _is_in_interactive_shell() -> bool:
     return True
 
 
-def first_node(nodes: str) -> str:
+def parse_first_node(nodes: str) -> str:
     """Return the first node of a list in Slurm's notation, e.g. `cn003` for `cn[003-007,012],gpu1`."""
     return re.sub(r"\[(\w+)[^]]*\]", r"\1", nodes).split(",")[0]

@@ -13,14 +13,10 @@ import torch
 from torch import Tensor, nn
 
 
-def decay_vector(model: nn.Module, weight_decay: float) -> Tensor:
+def build_decay_vector(model: nn.Module, weight_decay: float) -> Tensor:
     """Return the weight decay of each entry of the flat parameter vector (d,): 0 for biases, norms and frozen ones."""
-    return torch.cat(
-        [
-            torch.full_like(p.detach(), weight_decay * (p.ndim > 1 and p.requires_grad)).flatten()
-            for p in model.parameters()
-        ]
-    )
+    decays = {p: weight_decay if p.ndim > 1 and p.requires_grad else 0.0 for p in model.parameters()}
+    return torch.cat([torch.full_like(p.detach(), decay).flatten() for p, decay in decays.items()])
 
 
 def momentum_(buffer: Tensor, gradient: Tensor, x: Tensor, decay: Tensor, momentum: float) -> None:
@@ -28,13 +24,13 @@ def momentum_(buffer: Tensor, gradient: Tensor, x: Tensor, decay: Tensor, moment
     buffer.mul_(momentum).add_(gradient).addcmul_(decay.expand_as(x), x)
 
 
-def clip_(gradient: Tensor, longest: float | None) -> Tensor:
-    """Scale each gradient, (d,) or (k, d), whose norm is above `longest` down to that norm, in place.
+def clip_(gradient: Tensor, max_norm: float | None) -> Tensor:
+    """Scale each gradient, (d,) or (k, d), whose norm is above `max_norm` down to that norm, in place.
 
     `torch.nn.utils.clip_grad_norm_` does the same with all parameters together. None means no limit.
     """
-    if longest is not None:
-        gradient *= (longest / (gradient.norm(dim=-1, keepdim=True) + 1e-6)).clamp(max=1.0)
+    if max_norm is not None:
+        gradient *= (max_norm / (gradient.norm(dim=-1, keepdim=True) + 1e-6)).clamp(max=1.0)
     return gradient
 
 
@@ -45,11 +41,11 @@ class Sgd:
     momentum: float
     decay: Tensor  # (d,): weight decay of every entry
     rates: list[float]  # learning rate of a worker's k-th gradient
-    own_rates: list[list[float]] | None = None  # the same per worker, if it differs between workers
+    worker_rates: list[list[float]] | None = None  # the same per worker, if it differs between workers
 
     def rate(self, worker: int, step: int) -> float:
         """Return the learning rate of a worker's `step`-th gradient."""
-        return (self.rates if self.own_rates is None else self.own_rates[worker])[step]
+        return (self.rates if self.worker_rates is None else self.worker_rates[worker])[step]
 
 
 @torch.no_grad()
@@ -66,16 +62,16 @@ def step_(
     Creating a `torch.optim.SGD` would import torch's compiler, which takes longer than a short run.
     """
     tensors = list(parameters.values())
-    wanted = torch._foreach_add([gradients[name] for name in parameters], tensors, alpha=decay)
-    directions = dict(zip(parameters, wanted, strict=True))
-    if moving := [name for name in parameters if name in buffers]:
-        torch._foreach_mul_([buffers[name] for name in moving], momentum)
-        torch._foreach_add_([buffers[name] for name in moving], [directions.pop(name) for name in moving])
+    decayed = torch._foreach_add([gradients[name] for name in parameters], tensors, alpha=decay)
+    directions = dict(zip(parameters, decayed, strict=True))
+    if buffered := [name for name in parameters if name in buffers]:
+        torch._foreach_mul_([buffers[name] for name in buffered], momentum)
+        torch._foreach_add_([buffers[name] for name in buffered], [directions.pop(name) for name in buffered])
     buffers.update(directions)
     torch._foreach_add_(tensors, [buffers[name] for name in parameters], alpha=-lr)
 
 
-def mean_loss_(losses: Tensor) -> float | None:
+def pop_mean_loss_(losses: Tensor) -> float | None:
     """Return the mean of losses given as (sum, number), or None if there are none, and reset both to 0."""
     total, count = losses.tolist()
     losses.zero_()
@@ -96,11 +92,11 @@ def large_batch_factor(
     The factor rises linearly from 1 to `batch_size * workers / 256` during `warmup_epochs`. At each of `milestones`
     (fractions of `total_steps`) it is multiplied by 0.1. `step` and `total_steps` count the gradients of all workers.
     """
-    top = batch_size * workers / 256
+    peak = batch_size * workers / 256
     warmup = warmup_epochs * (total_steps // epochs)  # in gradients, a whole number per epoch
     if step < warmup:
-        return 1 + (top - 1) * step / warmup
-    return top * 0.1 ** sum(step >= fraction * total_steps for fraction in milestones)
+        return 1 + (peak - 1) * step / warmup
+    return peak * 0.1 ** sum(step >= fraction * total_steps for fraction in milestones)
 
 
 def step_factor(epoch: int, every: int, gamma: float) -> float:

@@ -28,9 +28,9 @@ from unlocked.errors import named
 from unlocked.revision import digest
 
 _LIBRARIES = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
-_PLAIN = (type(None), type(...), bool, int, float, complex, str, bytes)
-_READERS = {"load", "load_file", "safe_load", "loadtxt", "read", "readlines", "read_text", "read_bytes", "read_csv"}
-_SHOWN = ("title", "label", "colour")  # only tables and figures use these
+_PLAIN_TYPES = (type(None), type(...), bool, int, float, complex, str, bytes)
+_LOADERS = {"load", "load_file", "safe_load", "loadtxt", "read", "readlines", "read_text", "read_bytes", "read_csv"}
+_DISPLAY_FIELDS = ("title", "label", "colour")  # only tables and figures use these
 UNREADABLE = "?"  # starts the random digest of what cannot be read
 say_once = functools.cache(say)
 
@@ -39,9 +39,9 @@ def digest_entry(entry: registry.Entry) -> str:
     """Return the digest of a registered thing. If a part of it cannot be read, say so and return a random one."""
     value = entry.value
     if type(value).__module__.startswith("unlocked."):
-        value = {name: part for name, part in vars(value).items() if name not in _SHOWN}
+        value = {name: part for name, part in vars(value).items() if name not in _DISPLAY_FIELDS}
     try:
-        return digest(*_Reader(entry.file).read(value))
+        return digest(*_Serialiser(entry.file).read(value))
     except Exception as error:
         say_once(f"{entry} cannot be checked for edits ({named(error)}), so its runs are trained anew at every call")
         return UNREADABLE + secrets.token_hex(8)
@@ -60,7 +60,7 @@ def list_instructions(code: CodeType) -> Iterator[tuple[str, Any]]:
 
 
 def is_library(module: str | None, file: str) -> bool:
-    """Return whether a module is not the user's. `file` is the user's, even if it is installed."""
+    """Return whether a module belongs to a library. The package of the plugin `file` never does, even if installed."""
     top = str(module).partition(".")[0]
     if top == "unlocked" or top in sys.builtin_module_names:
         return True
@@ -68,18 +68,18 @@ def is_library(module: str | None, file: str) -> bool:
     return top != "__main__" and path.startswith(_LIBRARIES) and not file.startswith(path.removesuffix("__init__.py"))
 
 
-def _read_outside(names: list[str], used: list[Any]) -> Iterator[str]:
+def _read_files_and_environment(names: list[str], used: list[Any]) -> Iterator[str]:
     """Yield what a function with these names and values may read from files and from the environment."""
     for text in (os.fspath(part) for part in (*names, *used) if isinstance(part, (str, os.PathLike))):
-        if not _READERS.isdisjoint(names) and os.path.isfile(text):
+        if not _LOADERS.isdisjoint(names) and os.path.isfile(text):
             with open(text, "rb") as file:
                 yield hashlib.file_digest(file, "sha256").hexdigest()
         if not {"environ", "getenv"}.isdisjoint(names) and text in os.environ and text != "_":
             yield os.environ[text]
 
 
-class _Reader:
-    """Turns objects into texts that are equal in every process. `file` is the user's, even if it is installed."""
+class _Serialiser:
+    """Turns the objects of the plugin `file` into texts that are equal in every process."""
 
     def __init__(self, file: str) -> None:
         self._file = file
@@ -89,10 +89,10 @@ class _Reader:
         return is_library(module, self._file)
 
     def read(self, value: Any) -> Iterator[str]:
-        if type(value) in _PLAIN:
+        if type(value) in _PLAIN_TYPES:
             yield repr(value)
         elif isinstance(value, (set, frozenset)):
-            yield from sorted(digest(*_Reader(self._file).read(part)) for part in value)
+            yield from sorted(digest(*_Serialiser(self._file).read(part)) for part in value)
         elif type(value) is tuple:
             yield f"{len(value)} values"
             for part in value:
@@ -111,7 +111,7 @@ class _Reader:
             wrapped = getattr(value, "__wrapped__", None)  # by a decorator such as `torch.no_grad`
             return module, value.__qualname__, wrapped
         if isinstance(value, type):
-            members = {name: part for name, part in vars(value).items() if name not in (*_SHOWN, "_abc_impl")}
+            members = {name: part for name, part in vars(value).items() if name not in (*_DISPLAY_FIELDS, "_abc_impl")}
             return value.__bases__, {
                 name: part for name, part in members.items() if name[:2] != "__" or inspect.isfunction(part)
             }
@@ -127,7 +127,7 @@ class _Reader:
             name for operation, name in instructions if operation == "LOAD_GLOBAL"
         ):
             used += [part for name, part in value.__globals__.items() if not name.startswith("__")]
-        used += [*_read_outside(names, [*used, *(value.__defaults__ or ())])]
+        used += [*_read_files_and_environment(names, [*used, *(value.__defaults__ or ())])]
         members_used = tuple(self._select_members(part, names) for part in used)
         return instructions, value.__defaults__, value.__kwdefaults__, vars(value), members_used
 
@@ -135,11 +135,11 @@ class _Reader:
         """Return those members of a user's module that have one of these names; any other value as it is."""
         if not isinstance(value, ModuleType) or self._is_library(value.__name__):
             return value
-        wanted = [name for name in vars(value) if not name.startswith("__")] if "getattr" in names else names
-        found = {name: vars(value)[name] for name in wanted if name in vars(value)}
+        used_names = [name for name in vars(value) if not name.startswith("__")] if "getattr" in names else names
+        members = {name: vars(value)[name] for name in used_names if name in vars(value)}
         return {
             name: self._select_members(part, [n for n in names if n not in (name, "getattr")])
-            for name, part in found.items()
+            for name, part in members.items()
         }
 
     def _split_value(self, value: Any) -> tuple[Any, ...]:

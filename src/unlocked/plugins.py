@@ -21,10 +21,10 @@ def load_plugins(names: str) -> None:
     """Import files and modules, separated by commas or spaces, each once. Raises `SettingError` if one fails."""
     for part in [names] if os.path.isfile(names) else re.sub(r"""[\[\]"']""", "", names).split(","):
         for name in [part.strip()] if os.path.isfile(part.strip()) else part.split():
-            _load(name)
+            _load_plugin(name)
 
 
-def _load(name: str) -> None:
+def _load_plugin(name: str) -> None:
     path = Path(os.path.expanduser(name)).resolve()
     is_module = not name.endswith(".py") and re.fullmatch(r"\w+(\.\w+)*", name)
     if not (is_module or path.is_file()):

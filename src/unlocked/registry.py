@@ -39,15 +39,15 @@ def check(kind: str, name: str, taken: Container[str], *problems: tuple[object, 
 
     `problems` are pairs of a condition, which is true if something is wrong, and a text that says what is required.
     """
-    naming = (
+    name_problems = (
         (not re.fullmatch(r"[a-z][a-z0-9_]*", str(name)), "must be lower-case letters, digits and _"),
         (
             name in taken or (_STRICT and (kind, name) in ORIGINS),
             f"is the name of another {kind} that is registered already",
         ),
     )
-    for wrong, reason in (*naming, *problems):
-        if wrong:
+    for is_wrong, reason in (*name_problems, *problems):
+        if is_wrong:
             raise SettingError(kind, name, reason)
     ORIGINS[kind, name] = _find_caller()
 
@@ -57,13 +57,13 @@ def name_of(kind: str, function: Callable[..., Any], taken: Container[str], para
 
     Unused parameters may begin with an underscore.
     """
-    taking = tuple(parameter.lstrip("_") for parameter in inspect.signature(function).parameters)
+    names = tuple(parameter.lstrip("_") for parameter in inspect.signature(function).parameters)
     check(
         kind,
         function.__name__,
         taken,
         (not inspect.getdoc(function), "needs a docstring that says what it is"),
-        (taking != parameters, f"must take ({', '.join(parameters)})"),
+        (names != parameters, f"must take ({', '.join(parameters)})"),
     )
     return function.__name__
 
@@ -101,8 +101,8 @@ def require(kind: str, name: str, condition: object, right: str) -> None:
 
 def check_shape(kind: str, name: str, result: Any, shape: Sequence[int], what: str = "its result") -> Any:
     """Return what a registered thing has computed, or raise `SettingError` unless it is a tensor of this shape."""
-    found = tuple(result.shape) if hasattr(result, "requires_grad") else type(result).__name__
-    require(kind, name, found == tuple(shape), f"{what} must be a tensor of shape {tuple(shape)}, not {found}")
+    actual = tuple(result.shape) if hasattr(result, "requires_grad") else type(result).__name__
+    require(kind, name, actual == tuple(shape), f"{what} must be a tensor of shape {tuple(shape)}, not {actual}")
     return result
 
 

@@ -134,20 +134,20 @@ class Spec:
         if value is None and self.optional:
             return None
         if not self.many:
-            return self._one(value)
+            return self._check_entry(value)
         if not isinstance(value, (list, tuple)):
             raise SettingError(self.name, value, f"must be a list of {self.type_text(plural=True)}")
         if self.rule.nonempty and not value:
             raise SettingError(self.name, list(value), "must not be empty")
-        return tuple(self._one(entry) for entry in value)
+        return tuple(self._check_entry(entry) for entry in value)
 
-    def _one(self, value: Any) -> Any:
+    def _check_entry(self, value: Any) -> Any:
         """Check and convert a single value, or one entry of a tuple."""
         if self.nested and not isinstance(value, self.kind):
             raise SettingError(self.name, value, "must hold settings of its own")
         if self.nested:
             return value
-        value = self._in_type(value)
+        value = self._convert(value)
         if (names := self.rule.allowed()) is not None:
             return choose(self.name, value, names)
         if self.rule.pattern is not None and not re.fullmatch(self.rule.pattern, value):
@@ -156,7 +156,7 @@ class Spec:
             raise SettingError(self.name, value, " ".join(f"must be {self.type_text()} {self.rule.range()}".split()))
         return value
 
-    def _in_type(self, value: Any) -> Any:
+    def _convert(self, value: Any) -> Any:
         """Convert a value from YAML or the command line to the declared type, or raise `SettingError`.
 
         Integers and whole floats are converted to each other, and numbers to text. Text such as `5e-2` is converted to
@@ -176,12 +176,14 @@ class Spec:
 
     def type_text(self, plural: bool = False) -> str:
         """Return the name of the type for messages, e.g. `a whole number` or, as plural, `numbers`."""
-        singular, many = TYPES.get(self.kind, ("settings", "settings"))
-        return many if plural else singular + " or null" * self.optional
+        singular, many = TYPE_NAMES.get(self.kind, ("settings", "settings"))
+        if plural:
+            return many
+        return f"{singular} or null" if self.optional else singular
 
 
 NUMBER = r"[-+]?(\d+\.?\d*|\.\d+)[eE][-+]?\d+"  # numbers with an exponent
-TYPES = {
+TYPE_NAMES = {
     int: ("a whole number", "whole numbers"),
     float: ("a finite number", "numbers"),
     bool: ("true or false", "truth values"),
@@ -197,11 +199,11 @@ def specs(cls: type[Settings]) -> tuple[Spec, ...]:
     """Return the declarations of a class's fields, in order."""
     if cls not in _SPECS:
         hints = typing.get_type_hints(cls)
-        _SPECS[cls] = tuple(_spec(field, hints[field.name]) for field in dataclasses.fields(cls))
+        _SPECS[cls] = tuple(_read_spec(field, hints[field.name]) for field in dataclasses.fields(cls))
     return _SPECS[cls]
 
 
-def _spec(field: dataclasses.Field[Any], hint: Any) -> Spec:
+def _read_spec(field: dataclasses.Field[Any], hint: Any) -> Spec:
     optional = many = False
     if isinstance(hint, types.UnionType) or typing.get_origin(hint) is typing.Union:
         [hint] = [part for part in typing.get_args(hint) if part is not type(None)]
@@ -219,17 +221,17 @@ def build(cls: type[S], values: Mapping[str, Any]) -> S:
 
     Raises `SettingError` with the dotted path of the first unknown or invalid setting.
     """
-    known = {spec.name: spec for spec in specs(cls)}
-    made = {}
+    spec_by_name = {spec.name: spec for spec in specs(cls)}
+    fields = {}
     for name, value in values.items():
-        if name not in known:
-            choose("setting", name, known)
+        if name not in spec_by_name:
+            choose("setting", name, spec_by_name)
         with inside(name):
-            made[name] = _built(known[name], value)
-    return cls(**made)
+            fields[name] = _build_nested(spec_by_name[name], value)
+    return cls(**fields)
 
 
-def _built(spec: Spec, value: Any) -> Any:
+def _build_nested(spec: Spec, value: Any) -> Any:
     """Create nested settings from mappings, if the field holds settings. Other values are returned unchanged."""
     if not spec.nested:
         return value
@@ -260,16 +262,16 @@ def plain(settings: Settings, later: bool = True) -> dict[str, Any]:
     """
     values = ((spec, getattr(settings, spec.name)) for spec in specs(type(settings)))
     return {
-        spec.name: _plain(value, later)
+        spec.name: _to_plain(value, later)
         for spec, value in values
         if later or not spec.rule.later or value != spec.default
     }
 
 
-def _plain(value: Any, later: bool) -> Any:
+def _to_plain(value: Any, later: bool) -> Any:
     if isinstance(value, Settings):
         return plain(value, later)
-    return [_plain(entry, later) for entry in value] if isinstance(value, tuple) else value
+    return [_to_plain(entry, later) for entry in value] if isinstance(value, tuple) else value
 
 
 def flatten(values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:

@@ -119,7 +119,7 @@ def begin(
 ) -> Any:
     """Return a network and its `AsyncGossip`. With `far`, the process shares no memory from now on."""
     if far:
-        Memory.opened = lambda *_: None
+        Memory.map_peer = lambda *_: None
     model = network(rank, dtype)
     chosen = getattr(torch.optim, optimizer)(model.parameters(), lr=0.01)
     return model, AsyncGossip(model, chosen, **{"timeout": 10.0, **options})
@@ -393,7 +393,7 @@ def save_and_load(rank: int) -> dict[str, Any]:
     for kept in (state, again):
         kept |= {"x": kept["x"].tolist(), "x_tilde": kept["x_tilde"].tolist()}
         kept["buffers"] = {name: value.tolist() for name, value in kept["buffers"].items()}
-    due, due_again = ([next(one._averaging._debts) for _ in range(50)] for one in (gossip, second))
+    due, due_again = ([next(one._averaging._due_counts) for _ in range(50)] for one in (gossip, second))
     weight = other[0].weight.flatten().tolist()
     return {"state": state, "again": again, "due": due, "due_again": due_again, "weight": weight}
 

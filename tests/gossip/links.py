@@ -17,7 +17,7 @@ from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.exchange import Memory
 from unlocked.gossip.distributed.parameters import ModelVectors
-from unlocked.gossip.distributed.wire import admit, hang_up, start_thread
+from unlocked.gossip.distributed.wire import accept_connections, hang_up, start_thread
 from unlocked.gossip.momentum import Constants
 
 PATIENCE = 120.0  # seconds after which a test gives up; none needs them
@@ -35,7 +35,7 @@ class Cable:
         self._changed = threading.Condition()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.place = self._listener.getsockname()
-        start_thread(admit, self._listener, self._join)
+        start_thread(accept_connections, self._listener, self._join)
 
     def allow(self, **left: float) -> None:
         with self._changed:
@@ -145,7 +145,7 @@ def hosts(
 ) -> Iterator[Hosts]:
     """Start `Hosts`. With `near`, the workers 0 and 1 share a host."""
 
-    def opened(like: torch.Tensor, where: str, mark: str, opened: Any = Memory.opened) -> Memory | None:
+    def opened(like: torch.Tensor, where: str, mark: str, opened: Any = Memory.map_peer) -> Memory | None:
         return opened(like, where, mark) if near and mark in marks[:2] else None
 
     def made(like: torch.Tensor, pairs: int, made: Any = Memory.allocate) -> Any:
@@ -153,7 +153,7 @@ def hosts(
         return result
 
     marks: list[str] = []
-    with mock.patch.object(Memory, "opened", opened), mock.patch.object(Memory, "allocate", made):
+    with mock.patch.object(Memory, "map_peer", opened), mock.patch.object(Memory, "allocate", made):
         started = Hosts(graph, length, equal, momentum, options)
         try:
             yield started

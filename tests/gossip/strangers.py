@@ -98,7 +98,7 @@ def train_all(rank: int) -> dict[str, Any]:
 def unfreeze(rank: int, far: bool) -> dict[str, Any]:
     """Add a frozen weight to the optimiser, on rank 0 and then on rank 1; train until the two have averaged again."""
     if far:
-        Memory.opened = lambda *_: None
+        Memory.map_peer = lambda *_: None
     model = nn.ParameterList([torch.zeros(3), torch.zeros(2)])
     model[0].requires_grad_(False)
     optimizer = torch.optim.SGD([model[1]], lr=0.1)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from unlocked.gossip.compression import BITS, BLOCK, decode, encode, size_of
+from unlocked.gossip.compression import BITS, BLOCK, count_bytes, decode, encode
 
 
 @pytest.mark.parametrize("bits", BITS)
@@ -16,7 +16,7 @@ def test_the_error_is_half_a_step_of_the_block(bits: int, length: int, size: flo
     values[1::5] = 0
     data = encode(values, bits)
     back = decode(data, length, bits)
-    assert (data.nbytes, back.shape) == (size_of(length, bits), (length,))
+    assert (data.nbytes, back.shape) == (count_bytes(length, bits), (length,))
     assert not back[1::5].any()
     for start in range(0, length, BLOCK):
         block = slice(start, start + BLOCK)

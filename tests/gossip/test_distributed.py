@@ -27,7 +27,7 @@ from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.exchange import Memory
 from unlocked.gossip.distributed.start import _derive_key
 from unlocked.gossip.distributed.vectors import Vectors
-from unlocked.gossip.distributed.wire import Channel, Stranger
+from unlocked.gossip.distributed.wire import Channel, ProtocolError
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.reference import replay
 
@@ -177,7 +177,7 @@ def test_averagings_conserve_the_sum(monkeypatch: pytest.MonkeyPatch, far: bool)
     No worker waits for ever, both workers of a pair count the same averagings, and the vectors converge.
     """
     if far:
-        monkeypatch.setattr(Memory, "opened", lambda *_: None)
+        monkeypatch.setattr(Memory, "map_peer", lambda *_: None)
     with together(topology.build("complete", 4), rate=8.0) as workers:
         before = total(workers)
         for _ in range(60):  # on a busy machine gossip falls behind
@@ -205,7 +205,7 @@ def test_memory_without_memfd_create(monkeypatch: pytest.MonkeyPatch, library: b
     memory, where, mark = Memory.allocate(like, 8)
     memory.pair(7)[1][-1] = 3.0
     assert psutil.Process().memory_info().rss - before < 2**27  # of 2**29 bytes
-    theirs = Memory.opened(like, where, mark)
+    theirs = Memory.map_peer(like, where, mark)
     assert (theirs is not None) == (library and sys.platform == "linux")
     assert (theirs or memory).pair(7)[1][-1] == 3.0
     memory.close()
@@ -270,8 +270,8 @@ def test_who_does_not_know_the_key_is_no_peer() -> None:
         silent = socket.create_connection(("127.0.0.1", port))
         with socket.create_connection(("127.0.0.1", port)) as loud:
             loud.sendall(pickle.dumps(print) * 1000)
-        with socket.create_connection(("127.0.0.1", port)) as wrong, pytest.raises((Stranger, OSError)):
-            wire.prove(wrong, b"wrong", server=False)
+        with socket.create_connection(("127.0.0.1", port)) as wrong, pytest.raises((ProtocolError, OSError)):
+            wire.authenticate(wrong, b"wrong", server=False)
         drive_all(workers, 20)
         assert workers[0].asked.total() + workers[0].answered.total() > 5
         silent.close()
@@ -421,7 +421,7 @@ def test_the_regular_schedule_needs_no_step_of_a_neighbour_and_skips_a_lost_one(
 
 
 def test_steps_without_a_break_leave_room_for_averagings(monkeypatch):
-    monkeypatch.setattr("unlocked.gossip.distributed.averaging._GIVE_WAY", 60.0)  # however busy the machine is
+    monkeypatch.setattr("unlocked.gossip.distributed.averaging._GIVE_WAY_SECONDS", 60.0)  # however busy the machine is
     with together(topology.build("path", 2), paced=False, fixed_count=True) as (first, _):
         step_and_finish(first)
         for _ in range(400):

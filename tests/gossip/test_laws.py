@@ -194,7 +194,7 @@ def act_together(_rank, seed):
     averagings = 0
     for number, values in enumerate(itertools.product(*choices.values())):
         options = dict(zip(choices, values, strict=True))
-        with mock.patch.object(Memory, "opened", (lambda *_: None) if options["compression"] else Memory.opened):
+        with mock.patch.object(Memory, "map_peer", (lambda *_: None) if options["compression"] else Memory.map_peer):
             script = Together(100 * seed + number, graph="path", rate=4.0, **options)
             script.refreshes = itertools.cycle([False, True])
             actions = ["step", "load", "swap_and_back", "swap_at_rest", "average"] * 2 + ["save_and_resume"]

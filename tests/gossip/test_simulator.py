@@ -54,7 +54,7 @@ def test_engine_is_replay(tiny_run: Any, train_of: Any, sgd_momentum: float, met
         else:
             engine.execute(events, nothing, np.array([k]), training.source)
             replayed.append(("communication", t, i, int(j)))
-    x, x_tilde = replay(replayed, start, engine.constants, run.optim.lr, gossip.dynamics_of(run))
+    x, x_tilde = replay(replayed, start, engine.constants, run.optim.lr, gossip.get_dynamics(run))
     assert (x - start).abs().max() > 1e-2
     torch.testing.assert_close(engine.x, x, rtol=1e-11, atol=1e-12)
     if engine.constants.momentum:
@@ -63,7 +63,7 @@ def test_engine_is_replay(tiny_run: Any, train_of: Any, sgd_momentum: float, met
     torch.testing.assert_close(by_levels.x, engine.x, rtol=1e-11, atol=1e-12)
 
 
-@pytest.mark.parametrize("length", [3, simulator.TOGETHER + 1])
+@pytest.mark.parametrize("length", [3, simulator.MAX_JOINT_LENGTH + 1])
 @pytest.mark.parametrize("dynamics", ["exact", "released"])
 def test_gradients_are_read_where_the_reference_reads_them(length, dynamics):
     events = schedule.poisson(topology.build("ring", 4), 1.0, 40, 0)

@@ -51,7 +51,7 @@ def by_autograd(model: nn.Module, flat: Tensor, images: Tensor, labels: Tensor) 
 @pytest.mark.parametrize("workers", [1, 3, 18])
 def test_stacked_is_one_by_one(name: str, workers: int) -> None:
     model = (CHAINS | OTHERS)[name]().double()
-    assert (stacked.chain(model) is not None) == (name in CHAINS)
+    assert (stacked.to_chain(model) is not None) == (name in CHAINS)
     flat, images, labels = problem(model, workers)
     gradients = torch.empty_like(flat)
     losses = stacked.stacked_gradient(model)(flat, images, labels, gradients)
@@ -67,7 +67,7 @@ def test_stacked_is_one_by_one(name: str, workers: int) -> None:
 def test_a_chain_gives_the_bits_of_autograd(name: str, batch: int) -> None:
     """For a single network in float32 the results are identical, because the same matrices are multiplied."""
     model = CHAINS[name]()
-    known = stacked.chain(model)
+    known = stacked.to_chain(model)
     assert known is not None
     for flat, images, labels in zip(*problem(model, 5, batch), strict=True):
         loss = known.gradient_(flat, images, labels, gradient := torch.empty_like(flat))
@@ -91,4 +91,4 @@ def test_a_chain_gives_the_bits_of_autograd(name: str, batch: int) -> None:
     ],
 )
 def test_what_is_not_known_is_left_to_torch(layers: list[nn.Module]) -> None:
-    assert stacked.chain(nn.Sequential(*layers)) is None
+    assert stacked.to_chain(nn.Sequential(*layers)) is None

@@ -112,7 +112,7 @@ def test_the_simulator_agrees(tiny_run: Any, train_of: Any, changes: dict[str, A
     problems = [Problem(a, lr=run.optim.lr, momentum=run.optim.momentum) for a in curvatures]
     spectrum = Spectrum.of(topology.build("ring", 8))
     constants = training.engine.constants
-    distance, loss = stationary.measures(spectrum, constants, problems)
+    distance, loss = stationary.compute_stationary_measures(spectrum, constants, problems)
     assert np.mean([m["consensus_distance"] for m in late]) == pytest.approx(distance, rel=0.05)
     assert np.mean([m["loss_difference"] for m in late]) == pytest.approx(loss, rel=0.05)
 
@@ -172,7 +172,10 @@ def test_the_best_strength_is_the_best() -> None:
         problems = [Problem(a, 1.0, optima, 0.05) for a in (0.1, 0.5, 1.0)]
         best[optima] = stationary.best_strength(spectrum, problems)
         grid = np.geomspace(0.005, 16, 60)
-        costs = [stationary.measures(spectrum, Constants.accelerated(*spectrum.chi, c), problems)[1] for c in grid]
+        costs = [
+            stationary.compute_stationary_measures(spectrum, Constants.accelerated(*spectrum.chi, c), problems)[1]
+            for c in grid
+        ]
         assert best[optima] == pytest.approx(grid[int(np.argmin(costs))], rel=0.2)
     assert best[0.0] < 0.1 < 1 < best[1.0]
     with pytest.raises(SettingError, match="no stationary state"):

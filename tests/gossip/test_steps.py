@@ -125,13 +125,13 @@ def test_long_vectors_give_the_same_bits(monkeypatch: pytest.MonkeyPatch, shared
     """They are updated part by part together with the model, also between chunks that were averaged alone."""
     ends = []
     for cached in (1000, 7):
-        monkeypatch.setattr("unlocked.gossip.distributed.vectors.CACHED", cached)
+        monkeypatch.setattr("unlocked.gossip.distributed.vectors.CACHE_ENTRIES", cached)
         monkeypatch.setattr(parameters, "FUSED_LENGTH", cached)
         torch.manual_seed(0)
         weights = [torch.randn(3, 5).t(), torch.empty(0), torch.randn(()), torch.randn(4, 6)]
         weights += [weights[0].t()] * shared
         worker = ModelVectors(weights, ACID)
-        assert bool(worker._flats()) == (cached == 7 and not shared)
+        assert bool(worker._list_flat_parameters()) == (cached == 7 and not shared)
         for span in (slice(10, 20), slice(30, len(worker.x))):
             worker.shift(span, *torch.randn(2, span.stop - span.start))
             for weight in weights:

@@ -167,7 +167,7 @@ def test_values_of_blocks_stay_metrics() -> None:
         for metric, own in values.items()
         for index, value in enumerate(own)
     ]
-    (found,) = logger.by_step(rows).values()
+    (found,) = logger.group_by_step(rows).values()
     assert sum(found.pop("worker_loss").histogram) == 1
     assert found == {"epoch": 0.5, "virtual_time": 2.0, "cosine/0": 0.25, "cosine/1": 0.5}
 
@@ -195,7 +195,7 @@ def test_wandb_mode(
         monkeypatch.delenv(name, raising=False)
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
-    assert logger.mode_of(tiny_run({"runtime.wandb": setting}).runtime) == mode
+    assert logger.choose_mode(tiny_run({"runtime.wandb": setting}).runtime) == mode
 
 
 def test_a_wandb_mode_that_is_none(
@@ -415,12 +415,12 @@ def test_stop_is_a_flag_first_and_an_interrupt_second() -> None:
     assert (signal.getsignal(signal.SIGINT), signal.getsignal(signal.SIGTERM)) == before
 
 
-@pytest.mark.skipif(not os.access(recorder.PEAK, os.W_OK), reason="resident peaks can be forgotten on Linux only")
+@pytest.mark.skipif(not os.access(recorder.CLEAR_REFS, os.W_OK), reason="resident peaks can be forgotten on Linux only")
 def test_a_run_has_a_peak_of_its_own() -> None:
     """The peak memory of a run does not include what the process used before it."""
     assert any(bytearray(b"1" * 2**28))  # half a gigabyte, for a moment
     before = recorder.peak_memory_mb("cpu")
-    recorder.forget_peak_memory("cpu")
+    recorder.reset_peak_memory("cpu")
     assert recorder.peak_memory_mb("cpu") < before - 200
 
 

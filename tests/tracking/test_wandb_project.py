@@ -184,11 +184,13 @@ def test_browsing_follows_the_records(three, made):
 
 
 def test_an_incomplete_wandb_run_is_never_browsed(three, monkeypatch):
-    monkeypatch.setattr(sync, "AT_ONCE", 1)
+    monkeypatch.setattr(sync, "PARALLEL_RUNS", 1)
     seen = []
-    by_step = logger.by_step
+    by_step = logger.group_by_step
     folder = three.results / "quick" / "browse"
-    monkeypatch.setattr(logger, "by_step", lambda rows: seen.append(len([*folder.glob("run-*")])) or by_step(rows))
+    monkeypatch.setattr(
+        logger, "group_by_step", lambda rows: seen.append(len([*folder.glob("run-*")])) or by_step(rows)
+    )
     sync.browse(three)
     assert seen == [0, 1]
 

@@ -18,7 +18,7 @@ import pytest
 from PIL import Image
 
 from unlocked.vision import data
-from unlocked.vision.data import kept
+from unlocked.vision.data import disk_cache
 
 LABELS = [3, 0, 9, 1]
 
@@ -316,7 +316,7 @@ def small(tmp_path: Path) -> Path:
 def test_images_are_decoded_once_and_anew_after_a_change(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Several jobs that start at the same time decode the images only once."""
     said: list[str] = []
-    monkeypatch.setattr(kept, "say", said.append)
+    monkeypatch.setattr(disk_cache, "say", said.append)
     jobs = [threading.Thread(target=data.load, args=("cifar10", small.parent)) for _ in range(4)]
     for job in jobs:
         job.start()
@@ -330,7 +330,7 @@ def test_images_are_decoded_once_and_anew_after_a_change(small: Path, monkeypatc
     assert before.checksum != after.checksum
     assert np.array_equal(served(before.train), pictures(4))
     assert np.array_equal(served(after.train), pictures(4, seed=1))
-    assert len([*(small / kept.FOLDER).glob("*.npy")]) == 2
+    assert len([*(small / disk_cache.FOLDER).glob("*.npy")]) == 2
 
 
 @pytest.mark.parametrize("number", [errno.ENOSYS, errno.ENOLCK, errno.EOPNOTSUPP])
@@ -341,10 +341,10 @@ def test_drives_without_locks(small: Path, monkeypatch: pytest.MonkeyPatch, numb
         raise OSError(number, os.strerror(number))
 
     monkeypatch.setattr("fcntl.flock", refuse)
-    (small / kept.FOLDER).mkdir()
-    (small / kept.FOLDER / "lock").write_text("1\nanother machine\n")
+    (small / disk_cache.FOLDER).mkdir()
+    (small / disk_cache.FOLDER / "lock").write_text("1\nanother machine\n")
     assert np.array_equal(served(data.load("cifar10", small.parent).train), pictures(4))
-    assert len([*(small / kept.FOLDER).glob("*.npy")]) == 2
+    assert len([*(small / disk_cache.FOLDER).glob("*.npy")]) == 2
 
 
 def test_read_only_folders_and_full_disks(small: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -352,7 +352,7 @@ def test_read_only_folders_and_full_disks(small: Path, cache: Path, monkeypatch:
     small.chmod(0o555)
     before = data.load("cifar10", small.parent)
     assert len([*cache.rglob("*.npy")]) == 2
-    assert not (small / kept.FOLDER).exists()
+    assert not (small / disk_cache.FOLDER).exists()
     os.truncate(next(cache.rglob("train-*.npy")), 200)
 
     def full(*_: object) -> None:

@@ -54,7 +54,7 @@ def test_seed_decides_the_initialisation_and_leaves_the_global_generator_alone()
 
 
 @pytest.mark.parametrize("layout", [torch.contiguous_format, torch.channels_last])
-@pytest.mark.parametrize("inputs", [4, models.VECTOR])
+@pytest.mark.parametrize("inputs", [4, models.SIMD_WIDTH])
 @pytest.mark.parametrize("size", [7, 8])
 def test_a_shortcut_is_a_strided_convolution_with_normalisation(
     inputs: int, size: int, layout: torch.memory_format

@@ -14,7 +14,7 @@ from PIL import Image, ImageCms
 from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT, run_from
-from unlocked.vision.data import DATASETS, kept, load, splits, there, viewer
+from unlocked.vision.data import DATASETS, describe_local_copy, disk_cache, load, splits, viewer
 from unlocked.vision.data.registry import data_set
 from vision.test_data_images import pictures, served, write_image, write_parquet
 
@@ -173,7 +173,7 @@ def test_other_files_are_ignored_or_left_out_and_named(tmp_path, capsys, monkeyp
     put(tmp_path, "train/a/3.jpg", content=b"")
     put(tmp_path, "train/a/4.png", content=saved(PHOTO, "PNG")[:20])
     put(tmp_path, "train/a/5.NEF", "train/loose.png")
-    assert there("folder:pets", str(tmp_path)).train == 2  # epochs are counted before anything is decoded
+    assert describe_local_copy("folder:pets", str(tmp_path)).train == 2  # epochs are counted before anything is decoded
     put(tmp_path, "train/a/6.png", content=saved(PHOTO, "PNG")[:45])
     for _ in range(2):  # decoded, then from the cache
         read = load("folder:pets", tmp_path)
@@ -207,7 +207,7 @@ def test_a_fifth_is_held_out_without_a_test_set(tmp_path, place):
     for number, (name, pixels) in enumerate(zip(names, pictures(13), strict=True)):
         write_image(tmp_path / "pets" / f"{place}{name}" / f"{number}.png", pixels)
     read = load("folder:pets", tmp_path)
-    about = there("folder:pets", str(tmp_path))
+    about = describe_local_copy("folder:pets", str(tmp_path))
     assert read.copies == "a fifth held out for testing"
     assert (about.train, about.test, about.classes) == (len(read.train), len(read.test), 3)
     assert sorted(map(bytes, [*served(read.train), *served(read.test)])) == sorted(map(bytes, pictures(13)))
@@ -264,7 +264,7 @@ def test_results_depend_neither_on_threads_nor_on_how_accents_are_stored(tmp_pat
 
 def test_each_size_is_decoded_once(tmp_path, monkeypatch):
     said = []
-    monkeypatch.setattr(kept, "say", said.append)
+    monkeypatch.setattr(disk_cache, "say", said.append)
     put(tmp_path, "a/0.png", "a/1.png", "b/0.png")
     assert [load("folder:pets", tmp_path, size=size).train.images.shape[-1] for size in (8, 80, 8)] == [8, 80, 8]
     assert len(said) == 2
@@ -273,7 +273,7 @@ def test_each_size_is_decoded_once(tmp_path, monkeypatch):
 def test_large_images_are_cropped_like_small_ones(monkeypatch):
     split = load("digits", augmentation="crop_flip").train
     expected, _ = split.batch(range(200), 3)
-    monkeypatch.setattr(splits, "TABULATED", 4)
+    monkeypatch.setattr(splits, "MAX_TABULATED_SIZE", 4)
     assert torch.equal(split.batch(range(200), 3)[0], expected)
 
 

@@ -16,10 +16,12 @@ class TorchGenerators:
     """torch's generators of the CPU and of some other devices."""
 
     def __init__(self, devices: Iterable[torch.device | str] = ()) -> None:
-        self._devices = [one for one in dict.fromkeys(map(torch.device, devices)) if one.type not in ("cpu", "meta")]
+        self._devices = [
+            device for device in dict.fromkeys(map(torch.device, devices)) if device.type not in ("cpu", "meta")
+        ]
 
     def get_state(self) -> list[Tensor]:
-        return [torch.get_rng_state(), *(getattr(torch, one.type).get_rng_state(one) for one in self._devices)]
+        return [torch.get_rng_state(), *(getattr(torch, device.type).get_rng_state(device) for device in self._devices)]
 
     def set_state(self, states: Sequence[Tensor]) -> None:
         """Set the states. Those of devices that only one side has are left out, as after a move to another machine."""
@@ -48,7 +50,7 @@ class TorchGenerators:
 
 
 class GlobalGenerators(TorchGenerators):
-    """The same with those of Python and NumPy, from which users' code may draw. States are plain values and tensors."""
+    """The global generators of torch, Python and NumPy, from which users' code may draw. States are plain data."""
 
     def get_state(self) -> list[Any]:
         kind, keys, *rest = np.random.get_state()  # noqa: NPY002 - the global one is meant

@@ -138,8 +138,8 @@ def gradient_events(clock: Clock, workers: int, count: int, seed: int) -> tuple[
     ends = [
         zip(itertools.accumulate(durations(clock, worker, seed)), itertools.repeat(worker)) for worker in range(workers)
     ]
-    times, computes = zip(*itertools.islice(heapq.merge(*ends), count), strict=True)
-    return np.array(times), np.array(computes)
+    times, ranks = zip(*itertools.islice(heapq.merge(*ends), count), strict=True)
+    return np.array(times), np.array(ranks)
 
 
 def synchronous_steps(clock: Clock, workers: int, seed: int, size: int, overlap: float = 0.0) -> Iterator[float]:

@@ -20,7 +20,7 @@ BITS = (16, 8, 4)
 BLOCK = 256  # entries that share a scale, which is a float32
 
 
-def bits_of(compression: Any) -> int | None:
+def parse_bits(compression: Any) -> int | None:
     """Return the bits per entry for the setting `compression`, or None for exact vectors."""
     if compression is None:
         return None
@@ -29,7 +29,7 @@ def bits_of(compression: Any) -> int | None:
     return int(compression)
 
 
-def size_of(length: int, bits: int) -> int:
+def count_bytes(length: int, bits: int) -> int:
     """Return the number of bytes that `encode` makes of `length` entries."""
     return -(-length // BLOCK) * (4 + BLOCK * bits // 8)
 
@@ -42,9 +42,9 @@ def encode(values: np.ndarray, bits: int) -> np.ndarray:
     if len(values) % BLOCK:
         values = np.concatenate([values, np.zeros(-len(values) % BLOCK, values.dtype)])
     blocks = values.reshape(-1, BLOCK)
-    most = 2 ** (bits - 1) - 1
+    max_level = 2 ** (bits - 1) - 1
     with np.errstate(all="ignore"):
-        scales = np.maximum(np.abs(blocks).max(1, keepdims=True) / most, np.finfo("f4").tiny).astype("<f4")
+        scales = np.maximum(np.abs(blocks).max(1, keepdims=True) / max_level, np.finfo("f4").tiny).astype("<f4")
         levels = np.rint(blocks / scales).astype("<i2" if bits == 16 else "i1").reshape(-1).view(np.uint8)
     scales[np.isinf(scales)] = np.nan
     if bits == 4:
@@ -66,10 +66,10 @@ def decode(data: np.ndarray, length: int, bits: int) -> np.ndarray:
     return values.reshape(-1)[:length]
 
 
-def move_base_(base: np.ndarray, one: np.ndarray, other: np.ndarray) -> bool:
+def move_base_(base: np.ndarray, first: np.ndarray, second: np.ndarray) -> bool:
     """Move a base by the mean of two differences to it, in place, if they are finite. Return whether they are."""
     with np.errstate(all="ignore"):
-        middle = (one + other) * 0.5
+        middle = (first + second) * 0.5
     if finite := bool(np.isfinite(middle).all()):
         base += middle
     return finite

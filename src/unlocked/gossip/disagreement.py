@@ -18,7 +18,7 @@ from torch.func import functional_call, jvp
 from torch.nn.functional import cross_entropy
 from torch.nn.modules.batchnorm import _BatchNorm
 
-from unlocked.gossip.workers import pieces_of
+from unlocked.gossip.workers import split_like
 
 Batch = tuple[Tensor, Tensor]  # images (B, C, H, W) and labels (B,)
 
@@ -41,7 +41,7 @@ class Disagreement:
         """Return the function from a parameter vector (d,) to the network's logits (B, classes) for `images`."""
 
         def function(flat: Tensor) -> Tensor:
-            pieces = pieces_of(flat, list(self.parameters.values()))
+            pieces = split_like(flat, list(self.parameters.values()))
             return functional_call(self.model, dict(zip(self.parameters, pieces, strict=True)), (images,))
 
         return function
@@ -54,20 +54,20 @@ class Disagreement:
         - `disagreement_hessian`, `disagreement_gauss_newton`: half the mean of `d^T H d` and of `d^T G d`, which
           approximate `loss_difference` to second order
         """
-        slopes = [self.slope(mean, batch) for batch in self.batches]
-        rows = torch.stack([self._one(mean, vector, slopes) for vector in vectors])
+        slopes = [self.differentiate_loss(mean, batch) for batch in self.batches]
+        rows = torch.stack([self._measure_worker(mean, vector, slopes) for vector in vectors])
         loss, hessian, gauss_newton = rows.mean(0).tolist()
         names = ("worker_train_loss", "disagreement_hessian", "disagreement_gauss_newton", "loss_difference")
         loss_of_mean = sum(float(value) for _, value, _ in slopes) / len(slopes)
         return dict(zip(names, (loss, hessian, gauss_newton, loss - loss_of_mean), strict=True))
 
-    def slope(self, mean: Tensor, batch: Batch) -> tuple[Tensor, Tensor, Tensor]:
+    def differentiate_loss(self, mean: Tensor, batch: Batch) -> tuple[Tensor, Tensor, Tensor]:
         """Return a copy of `mean`, a batch's loss there, and its gradient, which can be differentiated again."""
         at = mean.detach().clone().requires_grad_()
         loss = cross_entropy(self.logits(batch[0])(at), batch[1])
         return at, loss.detach(), torch.autograd.grad(loss, at, create_graph=True)[0]
 
-    def _one(self, mean: Tensor, vector: Tensor, slopes: Sequence[tuple[Tensor, Tensor, Tensor]]) -> Tensor:
+    def _measure_worker(self, mean: Tensor, vector: Tensor, slopes: Sequence[tuple[Tensor, Tensor, Tensor]]) -> Tensor:
         """Return one worker's loss and half of its `d^T H d` and `d^T G d`, as the mean over batches; float64 (3,)."""
         total = torch.zeros(3, dtype=torch.float64)
         away = vector - mean
@@ -77,11 +77,11 @@ class Disagreement:
                 loss = cross_entropy(logits(vector), labels)
                 logits, moved = jvp(logits, (mean,), (away,))
             (product,) = torch.autograd.grad(gradient, at, away, retain_graph=True)  # H d
-            total += torch.stack([loss, product @ away / 2, variance(logits, moved) / 2]).double().cpu()
+            total += torch.stack([loss, product @ away / 2, gauss_newton_form(logits, moved) / 2]).double().cpu()
         return total / len(self.batches)
 
 
-def variance(logits: Tensor, moved: Tensor) -> Tensor:
+def gauss_newton_form(logits: Tensor, moved: Tensor) -> Tensor:
     """Return `d^T G d`: the mean over samples of the variance of `moved` under the predicted probabilities.
 
     `moved` (B, classes) is J d, where J is the Jacobian of the logits `logits` (B, classes).

@@ -18,9 +18,9 @@ class Modules(Networks):
     """`Networks` by a plain backward pass. A parameter that is frozen, or that a batch does not use, has gradient 0."""
 
     def __init__(
-        self, model: nn.Module, data: Dataset, streams: Streams, vectors: Tensor, *more: Any, **options: Any
+        self, model: nn.Module, data: Dataset, streams: Streams, vectors: Tensor, *arguments: Any, **options: Any
     ) -> None:
-        super().__init__(model, data, streams, vectors, *more, **options | {"written_out": False})
+        super().__init__(model, data, streams, vectors, *arguments, **options | {"written_out": False})
         self._modules = [copy_module(self.model) for _ in vectors]
         for module, row in zip(self._modules, vectors, strict=True):
             bind(module, row)
@@ -40,7 +40,7 @@ class Modules(Networks):
         module = self._modules[worker]
         loss = self.loss(module, batch[0].clone(), batch[1])
         loss.backward()
-        for piece, parameter in zip(self.into, module.parameters(), strict=True):
+        for piece, parameter in zip(self.gradient_pieces, module.parameters(), strict=True):
             piece.copy_(torch.zeros(()) if parameter.grad is None else parameter.grad.to_dense())
         module.zero_grad()
         return optim.clip_(self.gradient, self.clip), loss.detach()

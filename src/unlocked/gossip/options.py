@@ -15,7 +15,9 @@ from unlocked.settings import Rule, Spec
 def parse_options(rule: str, options: Iterable[str]) -> dict[str, Any]:
     """Return the arguments that texts like `beta=0.5` stand for. Each must have the type of its default."""
     parameters = [*inspect.signature(RULES[rule]).parameters.values()][4:]
-    defaults = {one.name: one.default for one in parameters if one.default is not one.empty}
+    defaults = {
+        parameter.name: parameter.default for parameter in parameters if parameter.default is not parameter.empty
+    }
     arguments = {}
     for name, _, text in (option.partition("=") for option in options):
         if name not in defaults:

@@ -64,7 +64,7 @@ def replay(
     def move(i: int, step: Tensor, step_tilde: Tensor) -> None:
         """Subtract the steps from a worker's x and x~. Without momentum, x~ does not change."""
         x[i] -= step
-        x_tilde[i] -= step_tilde * constants.momentum
+        x_tilde[i] -= step_tilde if constants.momentum else 0.0
 
     for kind, t, i, other in events:
         if kind == "gradient":

@@ -69,22 +69,22 @@ class Schedule:
 
 
 def merge(
-    workers: int, gradient_time: np.ndarray, computes: np.ndarray, talk_time: np.ndarray, pairs: np.ndarray
+    workers: int, gradient_time: np.ndarray, gradient_worker: np.ndarray, averaging_time: np.ndarray, pairs: np.ndarray
 ) -> Schedule:
     """Combine gradients and communications, each in order of time, into a schedule. `pairs` is (k, 2).
 
     Of simultaneous events gradients come first, because an averaging that a gradient makes due has to include its
     result. The schedule ends with the last gradient.
     """
-    talks = len(talk_time)
+    averagings = len(averaging_time)
     gradients = len(gradient_time)
-    order = np.argsort(np.concatenate([gradient_time, talk_time]), kind="stable")
+    order = np.argsort(np.concatenate([gradient_time, averaging_time]), kind="stable")
     order = order[: int(np.flatnonzero(order == gradients - 1)[0]) + 1]
     return Schedule(
         workers=workers,
-        kind=np.repeat(np.array([GRADIENT, COMMUNICATION], np.uint8), [gradients, talks])[order],
-        time=np.concatenate([gradient_time, talk_time])[order],
-        i=np.concatenate([computes, pairs[:, 0]]).astype(np.int32)[order],
+        kind=np.repeat(np.array([GRADIENT, COMMUNICATION], np.uint8), [gradients, averagings])[order],
+        time=np.concatenate([gradient_time, averaging_time])[order],
+        i=np.concatenate([gradient_worker, pairs[:, 0]]).astype(np.int32)[order],
         j=np.concatenate([np.full(gradients, -1), pairs[:, 1]]).astype(np.int32)[order],
     )
 
@@ -99,14 +99,14 @@ def poisson(
     """
     if message:
         raise SettingError("pairing", "poisson", "averages in no time; for latency or bandwidth use availability")
-    gradient_time, computes = clocks.gradient_events(clock, len(graph), gradients, seed)
+    gradient_time, gradient_worker = clocks.gradient_events(clock, len(graph), gradients, seed)
     edges = topology.edge_rates(graph, rate)
     lambdas = np.array(list(edges.values()))
     draws = seeding.generator(seed, "communication events")
     count = draws.poisson(lambdas.sum() * gradient_time[-1])
-    talk_time = np.sort(draws.uniform(0, gradient_time[-1], count))
+    averaging_time = np.sort(draws.uniform(0, gradient_time[-1], count))
     pairs = np.array(list(edges))[draws.choice(len(edges), size=count, p=lambdas / lambdas.sum())]
-    return merge(len(graph), gradient_time, computes, talk_time, pairs)
+    return merge(len(graph), gradient_time, gradient_worker, averaging_time, pairs)
 
 
 class Matchmaker:
@@ -116,10 +116,10 @@ class Matchmaker:
         weights = {weight for *_, weight in graph.edges(data="weight")}
         self.weighted = max(weights) > 1
         # Probability of keeping an entry, by weight: at least one of a neighbour's is kept with weight / max(weights).
-        kept = {weight: 1 - (1 - weight / max(weights)) ** (1 / weight) for weight in weights}
+        chance = {weight: 1 - (1 - weight / max(weights)) ** (1 / weight) for weight in weights}
         # a neighbour is listed as often as its edge weight says
         self.neighbours = {
-            i: [(j, kept[edge["weight"]]) for j, edge in graph.adj[i].items() for _ in range(edge["weight"])]
+            i: [(j, chance[edge["weight"]]) for j, edge in graph.adj[i].items() for _ in range(edge["weight"])]
             for i in graph
         }
         self.waiting: set[int] = set()
@@ -133,8 +133,8 @@ class Matchmaker:
         """
         partners = [
             neighbour
-            for neighbour, kept in self.neighbours[worker]
-            if neighbour in self.waiting and (not self.weighted or self.draws.random() < kept)
+            for neighbour, chance in self.neighbours[worker]
+            if neighbour in self.waiting and (not self.weighted or self.draws.random() < chance)
         ]
         if not partners:
             self.waiting.add(worker)
@@ -197,20 +197,20 @@ def availability(
     With `fixed_count`, each gradient adds exactly `rate` averagings. With `in_turn`, a worker takes its neighbours in a
     fixed order, so the slowest worker sets the pace of all averagings.
     """
-    gradient_time, computes = clocks.gradient_events(clock, len(graph), gradients, seed)
+    gradient_time, gradient_worker = clocks.gradient_events(clock, len(graph), gradients, seed)
     debts = [
         count_evenly(rate) if fixed_count else communications_owed(rate, seed, worker) for worker in range(len(graph))
     ]
     owed = [0] * len(graph)  # by worker: averagings left to make
     busy = [False] * len(graph)  # by worker: whether it is averaging
     matchmaker = _RoundRobin(graph, seed) if in_turn else Matchmaker(graph, seed)
-    talks: list[tuple[float, int, int]] = []
+    averagings: list[tuple[float, int, int]] = []
     running: list[tuple[float, float, int, int]] = []  # averagings in progress: (end, tie-breaker, pair)
     ties = seeding.generator(seed, "ties")
     order = np.lexsort((ties.random(gradients), gradient_time))
 
-    def look(time: float, *those: int) -> None:
-        for worker in those:
+    def look(time: float, *workers: int) -> None:
+        for worker in workers:
             willing = owed[worker] and not busy[worker]
             if willing and (partner := matchmaker.partner_of(worker)) is not None:
                 busy[worker] = busy[partner] = True
@@ -219,18 +219,19 @@ def availability(
     def finish(until: float) -> None:
         while running and running[0][0] <= until:
             time, _, *pair = heapq.heappop(running)
-            talks.append((time, pair[0], pair[1]))
+            averagings.append((time, pair[0], pair[1]))
             for worker in pair:
                 owed[worker] -= 1
                 busy[worker] = False
             look(time, *pair)
 
-    for time, worker in zip(gradient_time[order].tolist(), computes[order].tolist(), strict=True):
+    for time, worker in zip(gradient_time[order].tolist(), gradient_worker[order].tolist(), strict=True):
         finish(time)
         owed[worker] += next(debts[worker])
         look(time, worker)
-    pairs = np.array([talk[1:] for talk in talks]).reshape(-1, 2)
-    return merge(len(graph), gradient_time, computes, np.array([talk[0] for talk in talks]), np.sort(pairs, axis=1))
+    pairs = np.array([averaging[1:] for averaging in averagings]).reshape(-1, 2)
+    pairs.sort(axis=1)
+    return merge(len(graph), gradient_time, gradient_worker, np.array([event[0] for event in averagings]), pairs)
 
 
 def communications_owed(rate: float, seed: int, worker: int) -> Iterator[int]:
@@ -270,5 +271,5 @@ def levels(schedule: Schedule, events: range) -> Iterator[tuple[np.ndarray, np.n
     starts = np.flatnonzero(np.diff(level[order], prepend=-1))
     for members in np.split(order, starts[1:]) if len(order) else []:
         members = members + events.start
-        talks = schedule.kind[members] == COMMUNICATION
-        yield members[~talks], members[talks]
+        is_averaging = schedule.kind[members] == COMMUNICATION
+        yield members[~is_averaging], members[is_averaging]

@@ -20,9 +20,9 @@ from unlocked.gossip.schedule import Schedule
 from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd
 
-TOGETHER = 4096  # on CPU, the longest vectors for which several workers are updated in one operation
-STACK = 2**19  # on CPU, total entries of gradients that are computed at once, so that they fit in its caches
-KEPT = 2**22  # total entries of all workers' vectors up to which `consensus` copies them all at once
+MAX_JOINT_LENGTH = 4096  # on CPU, the longest vectors for which several workers are updated in one operation
+MAX_STACK_ENTRIES = 2**19  # on CPU, of all gradients that are computed at once, so that they fit in its caches
+MAX_COPIED_ENTRIES = 2**22  # total entries of all workers' vectors up to which `consensus` copies them all at once
 STATE = ("x", "x_tilde", "m", "read", "last", "steps", "averagings", "losses")  # saved in checkpoints
 
 
@@ -67,33 +67,34 @@ class Engine:
         self.m = torch.zeros_like(start)
         self.rows = list(zip(self.x, self.x_tilde, self.m, strict=True))
         # Long vectors are updated one worker at a time, so that they stay in the processor's cache.
-        self.together = batched and (start.is_cuda or start.shape[1] <= TOGETHER)
-        self.most = len(start) if start.is_cuda else max(8, STACK // start.shape[1])
-        self.stack = start.new_empty(min(self.most, len(start)) if batched and not self.together else 0, start.shape[1])
+        self.together = batched and (start.is_cuda or start.shape[1] <= MAX_JOINT_LENGTH)
+        self.group_size = len(start) if start.is_cuda else max(8, MAX_STACK_ENTRIES // start.shape[1])
+        stacked_workers = min(self.group_size, len(start)) if batched and not self.together else 0
+        self.stack = start.new_empty(stacked_workers, start.shape[1])
         self.last = np.zeros(len(start))
         self.steps = np.zeros(len(start), np.int64)
         self.averagings = np.zeros((len(start), len(start)), np.int64)
         self.losses = torch.zeros(2, dtype=torch.float64, device=start.device)
         self.total = self.losses[0]
 
-    def execute(self, events: Schedule, computing: np.ndarray, talking: np.ndarray, source: GradientSource) -> None:
+    def execute(self, events: Schedule, gradients: np.ndarray, averagings: np.ndarray, source: GradientSource) -> None:
         """Execute one level of `events`, given the indices of its gradients and of its communications."""
-        if len(talking):
-            self.communicate(events.i[talking], events.j[talking], events.time[talking])
-            for worker in (*events.i[talking], *events.j[talking]) if self._read_averagings else ():
+        if len(averagings):
+            self.communicate(events.i[averagings], events.j[averagings], events.time[averagings])
+            for worker in (*events.i[averagings], *events.j[averagings]) if self._read_averagings else ():
                 self.read[worker] = self.x[worker]
-        if len(computing):
-            self.compute(events.i[computing], events.time[computing], source)
+        if len(gradients):
+            self.compute(events.i[gradients], events.time[gradients], source)
 
     def compute(self, workers: np.ndarray, times: np.ndarray, source: GradientSource) -> None:
         """Take a gradient step of each of these workers, in groups that fit in the processor's cache."""
         elapsed = times - self.last[workers]
         update = self._compute_together if self.together else self._compute_apart
-        for first in range(0, len(workers), self.most):
-            some = slice(first, first + self.most)
-            steps = self.steps[workers[some]].tolist()
-            rates = [self.sgd.rate(*of) for of in zip(workers[some].tolist(), steps, strict=True)]
-            update(workers[some], steps, elapsed[some], rates, source)
+        for first in range(0, len(workers), self.group_size):
+            group = slice(first, first + self.group_size)
+            steps = self.steps[workers[group]].tolist()
+            rates = [*map(self.sgd.rate, workers[group].tolist(), steps)]
+            update(workers[group], steps, elapsed[group], rates, source)
         self.last[workers] = times
         self.steps[workers] += 1
         self.losses[1] += len(workers)
@@ -207,11 +208,11 @@ def consensus(engine: Engine, time: float) -> tuple[Tensor, dict[str, float]]:
     def workers() -> Iterator[tuple[Tensor, ...]]:
         return ((*engine.now(worker, time), engine.x[worker]) for worker in range(count))
 
-    kept = list(workers()) if engine.x.numel() <= KEPT else None
-    for views in kept or workers():
+    cached = list(workers()) if engine.x.numel() <= MAX_COPIED_ENTRIES else None
+    for views in cached or workers():
         for mean, view in zip(means, views, strict=False):
             mean += view / count
-    for views in kept or workers():
+    for views in cached or workers():
         for total, mean, view in zip(totals, means, views, strict=False):
             total += (view - mean).square_().sum()
     distances = {f"consensus_distance{name}": float(total) / count for name, total in zip(names, totals, strict=True)}

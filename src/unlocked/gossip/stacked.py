@@ -24,8 +24,8 @@ def stacked_gradient(model: nn.Module) -> Callable[[Tensor, Tensor, Tensor, Tens
     It takes parameters (k, d), images (k, B, ...), labels (k, B) and a tensor (k, d), which it overwrites with the
     gradients. It returns the losses (k,).
     """
-    if (known := chain(model)) is not None:
-        return known.gradient_
+    if (perceptron := to_chain(model)) is not None:
+        return perceptron.gradient_
     shapes = {name: parameter.shape for name, parameter in model.named_parameters()}
     sizes = [shape.numel() for shape in shapes.values()]
 
@@ -36,8 +36,8 @@ def stacked_gradient(model: nn.Module) -> Callable[[Tensor, Tensor, Tensor, Tens
         pieces = zip(flat.detach().split(sizes, dim=1), shapes.values(), strict=True)
         parameters = [piece.view(-1, *shape).requires_grad_() for piece, shape in pieces]
         logits = vmap(one)(parameters, images)
-        each = F.cross_entropy(logits.flatten(0, 1), labels.flatten(), reduction="none")
-        losses = each.view(labels.shape).mean(1)
+        sample_losses = F.cross_entropy(logits.flatten(0, 1), labels.flatten(), reduction="none")
+        losses = sample_losses.view(labels.shape).mean(1)
         gradients = torch.autograd.grad(losses.sum(), parameters)
         torch.cat([gradient.flatten(1) for gradient in gradients], 1, out=out)
         return losses.detach()
@@ -78,7 +78,7 @@ class Chain:
         return self.gradient_of_pieces_(self.pieces(flat), images, labels, self.pieces(out))
 
     def gradient_of_pieces_(self, pieces: list[Tensor], images: Tensor, labels: Tensor, out: list[Tensor]) -> Tensor:
-        """Do the same as `gradient_` with vectors that `pieces` has already split."""
+        """Write the gradient to `out` and return the loss, with parameters and `out` split into layers by `pieces`."""
         features = self.outputs(pieces, images)
         slope, loss = cross_entropy(features[-1], labels)
         for layer in range(len(self.rectified) - 1, -1, -1):
@@ -97,16 +97,16 @@ class Chain:
 
 def cross_entropy(logits: Tensor, labels: Tensor) -> tuple[Tensor, Tensor]:
     """Return the gradient of the mean cross-entropy in the logits (..., B, classes), and the loss itself (...)."""
-    logs = F.log_softmax(logits, -1)
-    towards = torch.zeros_like(logs).scatter_(-1, labels[..., None], -1 / labels.shape[-1])
-    slope = torch.ops.aten._log_softmax_backward_data(towards, logs, logs.ndim - 1, logs.dtype)
+    log_probs = F.log_softmax(logits, -1)
+    loss_gradient = torch.zeros_like(log_probs).scatter_(-1, labels[..., None], -1 / labels.shape[-1])
+    slope = torch.ops.aten._log_softmax_backward_data(loss_gradient, log_probs, log_probs.ndim - 1, log_probs.dtype)
     if labels.ndim == 1:
-        return slope, F.nll_loss(logs, labels)
-    each = F.nll_loss(logs.flatten(0, -2), labels.flatten(), reduction="none")
-    return slope, each.view(labels.shape).mean(-1)
+        return slope, F.nll_loss(log_probs, labels)
+    sample_losses = F.nll_loss(log_probs.flatten(0, -2), labels.flatten(), reduction="none")
+    return slope, sample_losses.view(labels.shape).mean(-1)
 
 
-def chain(model: nn.Module) -> Chain | None:
+def to_chain(model: nn.Module) -> Chain | None:
     """Return the model as a `Chain`, or None if it has another structure."""
     first, *layers = model if type(model) is nn.Sequential and len(model) else (model,)
     flattens = isinstance(first, nn.Flatten) and (first.start_dim, first.end_dim) == (1, -1)

@@ -86,13 +86,13 @@ def consensus_distance(spectrum: Spectrum, constants: Constants, problem: Proble
     """
     values = spectrum.values
     shares = spectrum.shares
-    gradient, averaging, mixing = dynamics(constants, problem)
+    gradient, averaging, mixing = build_event_matrices(constants, problem)
     x = np.eye(len(gradient))[0]
     drift = mixing + gradient - values[:, None, None] * np.outer(averaging, x)
     if np.linalg.eigvals(drift).real.max() >= 0:
         return math.inf
     spread = np.where(values > 0, problem.optima, 0.0)
-    forced = forcing(drift, gradient, spread, shares, problem)
+    forced = compute_forcing(drift, gradient, spread, shares, problem)
     edges = values[:, None, None] * np.outer(averaging, averaging)
     moments = solve_moments(drift, gradient, edges, forced, shares, 2 * shares * values / spectrum.rate)
     return math.inf if moments is None else float(shares[1:] @ moments[1:, 0, 0])
@@ -115,19 +115,19 @@ def stability_limit(spectrum: Spectrum, constants: Constants, momentum: float = 
     return low
 
 
-def dynamics(constants: Constants, problem: Problem) -> tuple[Array, Array, Array]:
+def build_event_matrices(constants: Constants, problem: Problem) -> tuple[Array, Array, Array]:
     """Return `E`, `c` and `N` for the entries of z that exist: x, x~ with gossip momentum, m with SGD momentum."""
     a = problem.curvature
     lr = problem.lr
     beta = problem.momentum
-    chosen = [0, *[1] * constants.momentum, *[2] * (beta > 0)]
+    chosen = np.flatnonzero([True, constants.momentum, beta > 0])
     gradient = np.array([[-lr * a, 0, -lr * beta], [-lr * a, 0, -lr * beta], [a, 0, beta - 1]])
     averaging = np.array([constants.alpha, constants.alpha_tilde, 0.0])
     mixing = constants.eta * np.array([[-1.0, 1, 0], [1, -1, 0], [0, 0, 0]])
     return gradient[np.ix_(chosen, chosen)], averaging[chosen], mixing[np.ix_(chosen, chosen)]
 
 
-def forcing(drift: Array, gradient: Array, spread: Array, shares: Array, problem: Problem) -> Array:
+def compute_forcing(drift: Array, gradient: Array, spread: Array, shares: Array, problem: Problem) -> Array:
     """Return the constant part of every mode's equation (modes, k, k): the effect of noise and different optima.
 
     `spread` (modes,) is the standard deviation of the optima b along each mode. A gradient `a (x - b) + noise` changes
@@ -144,9 +144,9 @@ def forcing(drift: Array, gradient: Array, spread: Array, shares: Array, problem
     return pull + pull.swapaxes(1, 2) + cross + cross.T + variance * np.outer(direction, direction)
 
 
-def outer(one: Array, other: Array) -> Array:
+def outer(left: Array, right: Array) -> Array:
     """Return outer products along the last axis."""
-    return one[..., :, None] * other[..., None, :]
+    return left[..., :, None] * right[..., None, :]
 
 
 def solve_moments(
@@ -170,7 +170,9 @@ def solve_moments(
     return (solved[..., :-1] @ both + solved[..., -1]).reshape(modes, k, k)
 
 
-def measures(spectrum: Spectrum, constants: Constants, problems: Sequence[Problem]) -> tuple[float, float]:
+def compute_stationary_measures(
+    spectrum: Spectrum, constants: Constants, problems: Sequence[Problem]
+) -> tuple[float, float]:
     """Return the stationary consensus distance and loss difference, each summed over several directions.
 
     The latter is the workers' mean loss minus the loss of their average, which is half of curvature times distance.
@@ -196,7 +198,7 @@ def best_strength(spectrum: Spectrum, problems: Sequence[Problem], most: float =
         raise SettingError("problems", flat, "must have curvatures above 0")
 
     def cost(strength: float) -> float:
-        return measures(spectrum, Constants.accelerated(chi1, chi2, strength), problems)[1]
+        return compute_stationary_measures(spectrum, Constants.accelerated(chi1, chi2, strength), problems)[1]
 
     low = chi2 / chi1
     high = most

@@ -71,7 +71,7 @@ def explain_invalid_size(workers: int) -> str:
     return "" if workers == below else f"must be a power of two (e.g. {below} or {2 * below})"
 
 
-def rows(workers: int) -> int:
+def count_torus_rows(workers: int) -> int:
     """Return the number of rows of the grid with `workers` nodes that is closest to a square."""
     return max(r for r in range(1, int(workers**0.5) + 1) if workers % r == 0)
 
@@ -105,11 +105,11 @@ def hypercube(workers: int, seed: int) -> nx.Graph:
     return nx.Graph(edges)
 
 
-@graph("torus", least=4, lacks=lambda n: "" if rows(n) > 1 else "must be a product of two numbers > 1")
+@graph("torus", least=4, lacks=lambda n: "" if count_torus_rows(n) > 1 else "must be a product of two numbers > 1")
 def torus(workers: int, seed: int) -> nx.Graph:
     """Connect the workers in a periodic grid that is as square as their number allows."""
-    columns = workers // rows(workers)
-    grid = nx.grid_2d_graph(rows(workers), columns, periodic=True)
+    columns = workers // count_torus_rows(workers)
+    grid = nx.grid_2d_graph(count_torus_rows(workers), columns, periodic=True)
     return nx.relabel_nodes(grid, {(r, c): r * columns + c for r, c in grid})
 
 

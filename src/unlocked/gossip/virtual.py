@@ -15,7 +15,7 @@ from torch import Tensor
 
 from unlocked.errors import SettingError
 from unlocked.gossip import schedule, topology
-from unlocked.gossip.compression import bits_of, decode, encode, move_base_, size_of
+from unlocked.gossip.compression import count_bytes, decode, encode, move_base_, parse_bits
 from unlocked.gossip.distributed.ledger import to_float_array
 from unlocked.gossip.distributed.start import build_network, check_numbers, serialise_graph
 from unlocked.gossip.momentum import Constants, average_, mix_
@@ -53,18 +53,18 @@ class CompressedEngine(Engine):
         }  # others start with exact vectors
 
     def communicate(self, i: np.ndarray, j: np.ndarray, times: np.ndarray) -> None:
-        for one, other, time in zip(i.tolist(), j.tolist(), times.tolist(), strict=True):
-            for worker in (one, other):
+        for first, second, time in zip(i.tolist(), j.tolist(), times.tolist(), strict=True):
+            for worker in (first, second):
                 mix_(self.x[worker], self.x_tilde[worker], self.constants.eta, time - float(self.last[worker]))
-            sent = [to_float_array(self.x[worker].cpu()) for worker in (one, other)]
-            if (base := self.bases.get((one, other))) is None:
-                self.bases[one, other] = (sent[0] + sent[1]) / 2
+            sent = [to_float_array(self.x[worker].cpu()) for worker in (first, second)]
+            if (base := self.bases.get((first, second))) is None:
+                self.bases[first, second] = (sent[0] + sent[1]) / 2
             else:
                 sent = [decode(encode(vector - base, self.bits), len(base), self.bits) for vector in sent]
                 move_base_(base, *sent)
             difference = torch.from_numpy(sent[0] - sent[1]).to(self.x)
-            average_(self.x[one], self.x_tilde[one], difference, self.constants)
-            average_(self.x[other], self.x_tilde[other], -difference, self.constants)
+            average_(self.x[first], self.x_tilde[first], difference, self.constants)
+            average_(self.x[second], self.x_tilde[second], -difference, self.constants)
         self.last[i] = self.last[j] = times
         self.averagings[i, j] += 1
 
@@ -132,19 +132,21 @@ def simulate(
     if not (isinstance(transfer, Real) and 0 <= transfer < math.inf):
         raise SettingError("transfer", transfer, "must be a number of gradient times, at least 0")
     (workers, length) = start.shape
-    bits = bits_of(compression)
-    built, _ = build_network(serialise_graph(graph), workers, rate, False, strength, seed)
-    rate = achievable_rate(built, rate, transfer * (size_of(length, bits) / start[0].nbytes if bits else 1))
-    _, usual = build_network(serialise_graph(graph), workers, rate, momentum, strength, seed)
-    events = schedule.poisson(built, rate, workers * steps, seed)
+    bits = parse_bits(compression)
+    network, _ = build_network(serialise_graph(graph), workers, rate, False, strength, seed)
+    rate = achievable_rate(network, rate, transfer * (count_bytes(length, bits) / start[0].nbytes if bits else 1))
+    _, default_constants = build_network(serialise_graph(graph), workers, rate, momentum, strength, seed)
+    events = schedule.poisson(network, rate, workers * steps, seed)
     rates = [lr] * int(events.gradients_per_worker().max())
     sgd = Sgd(0.0, torch.zeros_like(start[0]), rates)
     source = CustomLoss(loss)
-    kind: Callable[..., Engine] = partial(CompressedEngine, graph=built, bits=bits) if bits else Engine
-    engine = kind(start.clone(), constants or usual, sgd, dynamics="exact", batched=True, read_at_start=False)
+    kind: Callable[..., Engine] = partial(CompressedEngine, graph=network, bits=bits) if bits else Engine
+    engine = kind(
+        start.clone(), constants or default_constants, sgd, dynamics="exact", batched=True, read_at_start=False
+    )
     distances = []
     for part in events.cut([workers * (step + 1) for step in range(steps)]):
-        for computing, talking in schedule.levels(events, part):
-            engine.execute(events, computing, talking, source)
+        for gradients, averagings in schedule.levels(events, part):
+            engine.execute(events, gradients, averagings, source)
         distances.append(consensus(engine, events.time[part.stop - 1])[1]["consensus_distance"])
     return engine.x, distances

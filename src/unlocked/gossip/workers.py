@@ -16,7 +16,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from unlocked import optim, seeding
-from unlocked.gossip.stacked import chain, stacked_gradient
+from unlocked.gossip.stacked import stacked_gradient, to_chain
 from unlocked.vision import evaluate
 from unlocked.vision.data import Dataset
 from unlocked.vision.module_state import ATTRIBUTES, copy_module, unpack_attributes_
@@ -29,7 +29,7 @@ def flat_parameters(model: nn.Module) -> Tensor:
     return torch.cat([parameter.detach().as_strided((parameter.numel(),), (1,)) for parameter in model.parameters()])
 
 
-def pieces_of(flat: Tensor, parameters: Sequence[Tensor]) -> list[Tensor]:
+def split_like(flat: Tensor, parameters: Sequence[Tensor]) -> list[Tensor]:
     """Return views of a flat vector (d,) with the shapes and memory layouts of `parameters`."""
     parts = flat.split([parameter.numel() for parameter in parameters])
     return [part.as_strided(like.shape, like.stride()) for part, like in zip(parts, parameters, strict=True)]
@@ -38,10 +38,10 @@ def pieces_of(flat: Tensor, parameters: Sequence[Tensor]) -> list[Tensor]:
 def bind(model: nn.Module, flat: Tensor, gradient: Tensor | None = None) -> None:
     """Make the parameters of `model`, and optionally their gradients, views of flat vectors (d,)."""
     parameters = list(model.parameters())
-    for parameter, piece in zip(parameters, pieces_of(flat, parameters), strict=True):
+    for parameter, piece in zip(parameters, split_like(flat, parameters), strict=True):
         parameter.data = piece
     if gradient is not None:
-        for parameter, piece in zip(parameters, pieces_of(gradient, parameters), strict=True):
+        for parameter, piece in zip(parameters, split_like(gradient, parameters), strict=True):
             parameter.grad = piece
 
 
@@ -91,7 +91,7 @@ def copy_buffers_(model: nn.Module, buffers: dict[str, Tensor]) -> None:
         buffer.copy_(buffers[name])
 
 
-def in_bfloat16(model: nn.Module, images: Tensor) -> Tensor:
+def forward_in_bfloat16(model: nn.Module, images: Tensor) -> Tensor:
     """Return a model's logits (batch, classes) in float32, while its layers multiply in bfloat16."""
     with torch.autocast(images.device.type, torch.bfloat16):
         logits: Tensor = model(images)
@@ -133,10 +133,10 @@ class Streams:
 
     def batches(self, data: Dataset, workers: Sequence[int], steps: Sequence[int]) -> tuple[Tensor, Tensor]:
         """Return images (k, batch, C, H, W) and labels (k, batch) for one step of each of k workers."""
-        asked = list(zip(workers, steps, strict=True))
-        indices = np.stack([self.indices(*pair) for pair in asked])
+        requests = list(zip(workers, steps, strict=True))
+        indices = np.stack([self.indices(*pair) for pair in requests])
         augmented = data.train.augmentation != "none"
-        seeds = [seeding.integer(self.seed, "augmentation", *pair) for pair in asked] if augmented else None
+        seeds = [seeding.integer(self.seed, "augmentation", *pair) for pair in requests] if augmented else None
         return data.train.batch_groups(torch.from_numpy(indices).long(), seeds)
 
 
@@ -189,16 +189,16 @@ class Networks(GradientSource):
         self.model = copy_module(model).train()
         _Alignment.ensure_(self.model)
         self.stacked_gradient = stacked_gradient(self.model)
-        self.is_low = precision == "bfloat16"
-        self.chain = chain(self.model) if written_out and not self.is_low else None
+        self.uses_bfloat16 = precision == "bfloat16"
+        self.chain = to_chain(self.model) if written_out and not self.uses_bfloat16 else None
         self.gradient = torch.zeros_like(vectors[0])  # the result of `one`
         self.stack = vectors[:0]  # the result of `stacked`
         self.parameters = list(self.model.parameters())
-        self.own = [pieces_of(row, self.parameters) for row in vectors]
-        self.into = pieces_of(self.gradient, self.parameters)
+        self.worker_parameters = [split_like(row, self.parameters) for row in vectors]
+        self.gradient_pieces = split_like(self.gradient, self.parameters)
         self.named_buffers = dict(self.model.named_buffers())
         self._statistics = [{name: b.clone() for name, b in self.named_buffers.items()} for _ in vectors]
-        self.at: int | None = None  # the worker whose parameters the network has
+        self.bound_worker: int | None = None  # the worker whose parameters the network has
 
     @property
     def statistics(self) -> list[dict[str, Tensor]]:
@@ -208,24 +208,24 @@ class Networks(GradientSource):
     def one(self, worker: int, batch: tuple[Tensor, Tensor]) -> tuple[Tensor, Tensor]:
         """Return gradient (d,) and loss of one worker's network. The next call overwrites the gradient."""
         if self.chain is not None:
-            loss = self.chain.gradient_of_pieces_(self.own[worker], *batch, self.into)
+            loss = self.chain.gradient_of_pieces_(self.worker_parameters[worker], *batch, self.gradient_pieces)
         else:
             loss = self.loss(self.network(worker), *batch)
-            torch._foreach_copy_(self.into, torch.autograd.grad(loss, self.parameters))
+            torch._foreach_copy_(self.gradient_pieces, torch.autograd.grad(loss, self.parameters))
         return optim.clip_(self.gradient, self.clip), loss.detach()
 
     def loss(self, network: nn.Module, images: Tensor, labels: Tensor) -> Tensor:
         """Return the mean cross-entropy of a batch."""
-        return cross_entropy(in_bfloat16(network, images) if self.is_low else network(images), labels)
+        return cross_entropy(forward_in_bfloat16(network, images) if self.uses_bfloat16 else network(images), labels)
 
     def network(self, worker: int) -> nn.Module:
         """Return the network with a worker's parameters and BatchNorm statistics."""
-        if worker != self.at:
-            for parameter, piece in zip(self.parameters, self.own[worker], strict=True):
+        if worker != self.bound_worker:
+            for parameter, piece in zip(self.parameters, self.worker_parameters[worker], strict=True):
                 parameter.data = piece
             for name, buffer in self.named_buffers.items():
                 buffer.data = self._statistics[worker][name]
-            self.at = worker
+            self.bound_worker = worker
         return self.model
 
     def each(self, workers: list[int], steps: list[int]) -> Iterator[tuple[Tensor, Tensor]]:
@@ -241,9 +241,9 @@ class Networks(GradientSource):
 
     def restore(self, buffers: Sequence[dict[str, Tensor]]) -> None:
         """Overwrite the workers' BatchNorm statistics."""
-        for statistics, kept in zip(self._statistics, buffers, strict=True):
+        for statistics, saved in zip(self._statistics, buffers, strict=True):
             for name, buffer in statistics.items():
-                buffer.copy_(kept[name])
+                buffer.copy_(saved[name])
 
 
 @dataclass(frozen=True)
@@ -285,7 +285,7 @@ class Evaluator:
             evaluate.recalibrate_(self.model, train, batches=self.recalibration_batches, **drawn)
         state |= {name: buffer.clone() for name, buffer in self.model.named_buffers()}
         self._last.update(flat=flat.clone(), buffers=state)
-        part = self._drawn(len(train), self.train_limit, "training images for evaluation")
+        part = self._draw_subset(len(train), self.train_limit, "training images for evaluation")
         accuracy, loss = evaluate.accuracy_and_loss(self.model, self.data.test)
         train_accuracy, train_loss = evaluate.accuracy_and_loss(self.model, train, indices=part)
         return {
@@ -303,16 +303,17 @@ class Evaluator:
         If `images` is given, each worker is tested on that many random test images, different ones for each, so that
         the mean covers nearly the whole test set.
         """
-        each = []
+        accuracies = []
         test = self.data.test
         for worker, (flat, statistics) in enumerate(zip(vectors, buffers, strict=True)):
-            part = None if images is None else self._drawn(len(test), images, "test images of a worker", worker)
+            part = None if images is None else self._draw_subset(len(test), images, "test images of a worker", worker)
             bind(self.model, flat)
             copy_buffers_(self.model, statistics)
-            each.append(evaluate.accuracy_and_loss(self.model, test, indices=part)[0])
+            accuracies.append(evaluate.accuracy_and_loss(self.model, test, indices=part)[0])
         name = "worker_test_accuracy"
-        return {f"{name}_mean": float(np.mean(each)), f"{name}_min": min(each), f"{name}_max": max(each), name: each}
+        summary = {"mean": float(np.mean(accuracies)), "min": min(accuracies), "max": max(accuracies)}
+        return {f"{name}_{key}": value for key, value in summary.items()} | {name: accuracies}
 
-    def _drawn(self, count: int, limit: int, *names: str | int) -> Tensor:
+    def _draw_subset(self, count: int, limit: int, *names: str | int) -> Tensor:
         """Return the sorted indices of at most `limit` of `count` images, drawn by the generator for `names`."""
         return torch.from_numpy(np.sort(seeding.generator(self.seed, *names).permutation(count)[:limit]))

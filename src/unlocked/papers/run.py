@@ -22,7 +22,7 @@ from unlocked.forward_gradient.method import PRECISIONS
 from unlocked.papers.base import total_gradients
 from unlocked.plugin_code import digest_entry
 from unlocked.settings import Settings, plain, setting
-from unlocked.vision.data import AUGMENTATIONS, DATASETS, Description, there
+from unlocked.vision.data import AUGMENTATIONS, DATASETS, Description, describe_local_copy
 from unlocked.vision.data.registry import choose_data_set
 from unlocked.vision.networks import check_width
 
@@ -140,7 +140,8 @@ class Data(Settings):
     @functools.cached_property
     def description(self) -> Description:
         """Properties of the data set: as published, or as found on disk if `Run.with_local_data` has set the folder."""
-        return DATASETS[self.name] if (place := vars(self).get("place")) is None else there(self.name, *place)
+        place = vars(self).get("place")
+        return DATASETS[self.name] if place is None else describe_local_copy(self.name, *place)
 
     @property
     def images(self) -> int:
@@ -161,8 +162,8 @@ class Data(Settings):
     @property
     def shape(self) -> dict[str, int]:
         """Number of classes, number of channels, and image size in pixels: arguments for building a network."""
-        known = self.description
-        return {"classes": known.classes, "channels": known.channels, "size": self.size or known.size}
+        description = self.description
+        return {"classes": description.classes, "channels": description.channels, "size": self.size or description.size}
 
     @property
     def bytes(self) -> int:
@@ -305,8 +306,8 @@ class Run(Settings):
         return {key: value for key, value in self.settings().items() if key != "runtime"} | self._precision()
 
     def _precision(self) -> dict[str, str]:
-        low = getattr(self.runtime, "precision", "float32")
-        return {"runtime.precision": low} if low != "float32" else {}
+        precision = getattr(self.runtime, "precision", "float32")
+        return {"runtime.precision": precision} if precision != "float32" else {}
 
     @functools.cached_property
     def hash(self) -> str:
@@ -320,7 +321,7 @@ class Run(Settings):
         return hashlib.sha256(json.dumps({"paper": self.paper, **identity}, sort_keys=True).encode()).hexdigest()
 
     def list_plugins(self) -> list[registry.Entry]:
-        """Return what the run uses of all that users have registered."""
+        """Return the registered plugins (guesses, models, graphs and so on) that this run uses."""
         return [*registry.list_entries(self.get)]
 
     @functools.cached_property

@@ -35,13 +35,13 @@ HISTORIES = "histories.parquet"
 
 def portable_summary(summary: dict[str, Any]) -> dict[str, Any]:
     """Return a record's summary without its seal, and with the data set's title in place of the folder it came from."""
-    plain = unseal_summary(summary)
-    data = plain["provenance"]["data"]
+    unsealed = unseal_summary(summary)
+    data = unsealed["provenance"]["data"]
     if "/" not in data["source"]:
-        return plain
+        return unsealed
     title = DATASETS[data["name"]].title if data["name"] in DATASETS else data["name"]
     source = ", ".join(filter(None, (title, data.get("copies"))))
-    return plain | {"provenance": plain["provenance"] | {"data": data | {"source": source}}}
+    return unsealed | {"provenance": unsealed["provenance"] | {"data": data | {"source": source}}}
 
 
 def compress_histories(table: pd.DataFrame) -> bytes:
@@ -66,15 +66,15 @@ def pack(records: Sequence[Record], path: Path) -> Path:
     """Write records into one file, which names no folder of this machine, and return its path."""
     lines = [json.dumps({"format": FORMAT})]
     histories = []
-    for one, key in zip(records, list_keys([one.run_id for one in records]), strict=True):
-        line = {"settings": drop_personal(one.run.settings()), "summary": portable_summary(one.summary)}
+    for record, key in zip(records, list_keys([record.run_id for record in records]), strict=True):
+        line = {"settings": drop_personal(record.run.settings()), "summary": portable_summary(record.summary)}
         lines.append(json.dumps(line, sort_keys=True))
-        histories.append(one.history.assign(run=key))
+        histories.append(record.history.assign(run=key))
     table = pd.concat(histories) if histories else pd.DataFrame(columns=[*HISTORY, "run"])
     packed = compress_histories(table.astype({"run": "category", "metric": "category"}))
 
-    def write(whole: Path) -> None:
-        with zipfile.ZipFile(whole, "w") as archive:  # a format that every tool can unpack
+    def write(temporary: Path) -> None:
+        with zipfile.ZipFile(temporary, "w") as archive:  # a format that every tool can unpack
             for name, content in ((SETTINGS, "\n".join(lines).encode()), (HISTORIES, packed)):
                 without_time = zipfile.ZipInfo(name)  # so that the same records give identical bytes
                 archive.writestr(without_time, content, zipfile.ZIP_DEFLATED, compresslevel=9)
@@ -100,7 +100,7 @@ def _unpack(path: Path, *_checksums: int) -> tuple[list[tuple[str, str, Any]], p
 
 
 def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
-    """Yield the settings and summary of every run in such a file, or of those in `only`, with its history.
+    """Yield the settings and summary of every run in a pack, or of those in `only`, with its history.
 
     Raises `DataError` if the file cannot be read.
     """

@@ -22,7 +22,7 @@ from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.plugin_code import UNREADABLE
 from unlocked.store import checkpoints, images, integrity, migrations, provenance
 
-STARTING = 0.5  # estimated core seconds that a training's job takes besides the training
+START_UP_SECONDS = 0.5  # estimated core seconds that a training's job takes besides the training
 RUN_ID = re.compile(r"(?!damaged-).+-[0-9a-f]{8}")
 _RECORD = "*[0-9a-f]/summary.json"
 _CHECKPOINT = "*/checkpoint-*.pt"
@@ -47,7 +47,7 @@ def was_shipped(item: Item, scale: str, figures: Path = paths.FIGURES) -> bool:
 
 
 def can_draw(item: Item, runs: Collection[str]) -> bool:
-    """Return whether some runs are enough for an item: cells and claims need none, curves one, the rest all theirs."""
+    """Return whether `runs` suffice to draw an item. Cells and claims need none, curves one, other items all."""
     if item.curves:
         return any(name in runs for name in item.possible_runs)
     return bool(item.cells) or item.paper == CLAIMS or all(name in runs for name in item.runs)
@@ -107,7 +107,7 @@ class Catalogue:
             self._listed[name] = max(listed, self._listed.get(name, listed), key=lambda entry: entry.gradients)
 
     def look_up(self, name: str) -> Entry:
-        """Return the best that there is of a run. A record here comes before a packed one, even if it is stale."""
+        """Return a run's state and place. A local record takes precedence over a packed one, even if it is stale."""
         if name in self.recorded and self.is_valid(name):
             return Entry("finished", self.folder(name))
         listed = (
@@ -133,7 +133,7 @@ class Catalogue:
     def find_checkpoint(self, name: str) -> checkpoints.Saved | None:
         """Return the checkpoint from which a run would go on here."""
         saved = self.list_saved(name) if name in self.begun else ()
-        return next((one for one in saved if one.fits(self.runs[name])), None)
+        return next((checkpoint for checkpoint in saved if checkpoint.fits(self.runs[name])), None)
 
     @functools.cached_property
     def unfinished(self) -> dict[str, str]:
@@ -144,11 +144,11 @@ class Catalogue:
 
     @property
     def known(self) -> set[str]:
-        """The runs of which there is anything to show."""
+        """The ids of the runs that are recorded, packed or unfinished."""
         return self.recorded.union(self.packed, self.unfinished)
 
     def find_stretch(self, name: str) -> tuple[float, float]:
-        """Return the shares of a run that are done here, and that will be when it pauses or ends."""
+        """Return the fraction of a run that is done, and the fraction at which it will pause or end."""
         total = checkpoints.count_gradients(self.runs[name])
         done = saved.gradients if (saved := self.find_checkpoint(name)) else 0
         return min(done, total - 1) / total, (checkpoints.find_pause(self.runs[name]) or total) / total
@@ -173,7 +173,7 @@ class Catalogue:
         run = self.runs[name]
         slowness = self._slowness(run.paper, run.device, run.runtime.threads, bool(run.decoding_seconds(1)))
         first, last = self.find_stretch(name)
-        return max(0.0, last - first) * run.estimate().seconds * slowness + STARTING
+        return max(0.0, last - first) * run.estimate().seconds * slowness + START_UP_SECONDS
 
     def _measure_slowness(self, paper: str, device: str, threads: int, decodes: bool) -> float:
         """Return measured over estimated time of a paper's runs on this processor and device, else of shipped ones.
@@ -186,24 +186,26 @@ class Catalogue:
             for name, run in self.runs.items()
             if (run.paper, run.device, bool(run.decoding_seconds(1))) == (paper, device, decodes)
         }
-        timed = [pair for name in sorted(self.recorded & alike.keys()) for pair in self._time_here(name, threads)]
+        timed = [
+            pair for name in sorted(self.recorded & alike.keys()) for pair in self._read_local_timing(name, threads)
+        ]
         if not timed and device == "cpu" and not decodes:
             timed = [(run, self.packed[name]) for name, run in alike.items() if self.packed.get(name)]
         estimated = sum(run.estimate().seconds for run, _ in timed)
         return sum(seconds for _, seconds in timed) / estimated if estimated else 1.0
 
-    def _time_here(self, name: str, threads: int) -> Iterator[tuple[Run, float]]:
+    def _read_local_timing(self, name: str, threads: int) -> Iterator[tuple[Run, float]]:
         """Yield a recorded run with its seconds, if it was completed under today's conditions."""
         run = self.runs[name]
         with suppress(OSError, ValueError, KeyError, TypeError, SettingError):  # damaged records are trained again
             summary = migrations.read_stored_summary(self.folder(name))
-            made = summary["provenance"]
+            origin = summary["provenance"]
             device = read_yaml(self.folder(name) / "config.yaml")["runtime"]["device"].partition(":")[0]
-            is_mixed = len({(leg["device"], leg["threads"]) for leg in made.get("legs", ())}) > 1
-            is_here = device != "cpu" or made["hardware"]["processor"] == provenance.processor_name()
+            is_mixed = len({(leg["device"], leg["threads"]) for leg in origin.get("legs", ())}) > 1
+            is_here = device != "cpu" or origin["hardware"]["processor"] == provenance.processor_name()
             if (
                 is_here
                 and not is_mixed
-                and (summary["status"], device, made["threads"]) == ("completed", run.runtime.kind, threads)
+                and (summary["status"], device, origin["threads"]) == ("completed", run.runtime.kind, threads)
             ):
                 yield run, summary["durations"]["wall_seconds"]

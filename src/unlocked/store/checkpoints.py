@@ -26,7 +26,7 @@ from unlocked.store import images, integrity, migrations
 
 PARTIAL = ".partial"
 KEPT = ".kept"
-UNNAMED = "checkpoint.new"  # one that is being written or deleted
+TEMPORARY_NAME = "checkpoint.new"  # one that is being written or deleted
 RESTARTS = "does not continue"  # in every line about a checkpoint that is not used
 BESIDE = "ours (published),"  # in every line that compares a training with the paper's curves
 CUT_SHORT = "reached the deadline in an evaluation"
@@ -46,7 +46,7 @@ class Saved:
 
     @property
     def rank(self) -> tuple[int, bool]:
-        """Larger for the better state to go on from: the later one, and of two at the same step the exact one."""
+        """A sort key that is larger for the better checkpoint: the later one, then the one in full precision."""
         return self.gradients, not self.summary.get("small")
 
     def fits(self, run: Run) -> bool:
@@ -75,11 +75,11 @@ def list_checkpoints(folder: Path) -> list[Path]:
 
 def list_saved(folder: Path) -> list[Saved]:
     """Return those checkpoints of a run that can be read and are not cut off, the best first."""
-    found = []
+    readable = []
     for path in filter(zipfile.is_zipfile, list_checkpoints(folder)):
         with suppress(Exception):  # a damaged file can raise anything, and the training will name it
-            found.append(Saved(path, **_read_progress(path, line=0)))
-    return sorted(found, key=lambda saved: saved.rank, reverse=True)
+            readable.append(Saved(path, **_read_progress(path, line=0)))
+    return sorted(readable, key=lambda saved: saved.rank, reverse=True)
 
 
 def locate_progress(checkpoint: Path) -> Path:
@@ -121,7 +121,7 @@ def move_checkpoint(checkpoint: Path, ending: str) -> Path:
 
 
 def keep_others_apart(folder: Path, run: Run, summary: Mapping[str, Any]) -> None:
-    """Move those checkpoints of a run out of its training's way that have another origin than this summary."""
+    """Move a run's checkpoints to its `.kept` folder if their code or images differ from those of `summary`."""
     for saved in list_saved(folder):
         if integrity.name_origin(saved.summary, run) != integrity.name_origin(summary, run):
             move_checkpoint(saved.path, KEPT)
@@ -133,9 +133,9 @@ def discard_checkpoints(working: Path, but: Path | None = None) -> None:
     They are emptied first, because a Google Drive keeps deleted files in its bin, where they count as used space.
     """
     spared = (but, locate_progress(but)) if but else ()
-    for path in (*working.glob(UNNAMED), *working.glob("checkpoint-*"), *working.glob("progress-*")):
+    for path in (*working.glob(TEMPORARY_NAME), *working.glob("checkpoint-*"), *working.glob("progress-*")):
         if path not in spared:
-            gone = path.replace(working / UNNAMED)  # so that a kill leaves no empty checkpoint
+            gone = path.replace(working / TEMPORARY_NAME)  # so that a kill leaves no empty checkpoint
             if gone.is_file() and not gone.is_symlink() and gone.stat().st_nlink == 1:  # else a backup shares it
                 os.truncate(gone, 0)
             gone.unlink()
@@ -143,13 +143,14 @@ def discard_checkpoints(working: Path, but: Path | None = None) -> None:
 
 def explain_unused(saved: Saved, run: Run, other_images: bool = False) -> str:
     """Return a line that says why a checkpoint is not used, where it is kept, and how to go on with it."""
-    made = saved.summary["provenance"]
+    provenance = saved.summary["provenance"]
     if other_images:
-        reason = f"other images (checksum {made['data']['checksum'][:8]})"
+        reason = f"other images (checksum {provenance['data']['checksum'][:8]})"
         advice = "set data_root to the folder with those"
     else:
         reason = "other code"
-        advice = "add reuse=same_config" + (f", or check out commit {made['commit'][:8]}" if made["commit"] else "")
+        commit = provenance["commit"]
+        advice = f"add reuse=same_config, or check out commit {commit[:8]}" if commit else "add reuse=same_config"
     return (
         f"{run.id} {RESTARTS} its checkpoint ({describe_progress(run, saved.gradients)}), which is from {reason} and "
         f"is kept in {saved.path.parent.with_suffix(KEPT)}. To go on with it, {advice}"

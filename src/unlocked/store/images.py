@@ -39,26 +39,32 @@ def have_changed(summary: Mapping[str, Any], run: Run) -> bool:
         return False
     root = os.path.abspath(run.runtime.data_root)
     if is_legacy(summary):
-        checksum = vision_data.compute_legacy_checksum(run.data_set.name, root, **_select(run.data_set))
+        checksum = vision_data.compute_legacy_checksum(
+            run.data_set.name, root, **_list_checksum_arguments(run.data_set)
+        )
         return checksum not in (None, recorded["checksum"])
-    return vision_data.there(run.data_set.name, root, False).digest not in ("", recorded["digest"])
+    return vision_data.describe_local_copy(run.data_set.name, root, False).digest not in ("", recorded["digest"])
 
 
 def bind_to_files(run: Run, checkpoints: Iterable[Mapping[str, Any]]) -> Run:
-    """Return `run.with_local_data()`, in the legacy way if it began so. `checkpoints` are the summaries of its own."""
-    began_so = are_own(run) and any(is_legacy(summary) and not have_changed(summary, run) for summary in checkpoints)
-    return run.with_local_data(legacy=began_so)
+    """Return a run that counts the images on disk. It splits them the legacy way if one of its `checkpoints` did."""
+    is_legacy_run = are_own(run) and any(
+        is_legacy(summary) and not have_changed(summary, run) for summary in checkpoints
+    )
+    return run.with_local_data(legacy=is_legacy_run)
 
 
 def load_as_recorded(summary: Mapping[str, Any], run: Run) -> Dataset:
     """Load a run's data set from its `runtime.data_root`, as the training of this summary has read it."""
     assert run.data_set is not None
     runtime = run.runtime
-    how: dict[str, Any] = {"device": run.device, "threads": max(2, runtime.threads), "verify": runtime.verify_data}
+    options: dict[str, Any] = {"device": run.device, "threads": max(2, runtime.threads), "verify": runtime.verify_data}
     legacy = is_legacy(summary)
-    return vision_data.load(run.data_set.name, runtime.data_root, legacy=legacy, **how, **_select(run.data_set))
+    return vision_data.load(
+        run.data_set.name, runtime.data_root, legacy=legacy, **options, **_list_checksum_arguments(run.data_set)
+    )
 
 
-def _select(data: Data) -> dict[str, Any]:
+def _list_checksum_arguments(data: Data) -> dict[str, Any]:
     """Return the arguments of `vision.data.load` that decide the checksum."""
     return {"size": data.shape["size"], **{name: data[name] for name in ("train_limit", "test_limit", "validation")}}

@@ -131,10 +131,10 @@ def is_rejected(folder: Path) -> bool:
 
 def set_aside(path: Path, why: str) -> None:
     """Rename a damaged file or folder to `damaged-...` in the same folder, and print a message."""
-    names = (f"damaged-{path.name}" + f".{k}" * (k > 1) for k in itertools.count(1))
-    kept = next(place for name in names if not (place := path.with_name(name)).exists())
-    path.rename(kept)
-    say(f"{path} is damaged ({why}) and was moved to {kept.name}")
+    names = (f"damaged-{path.name}.{k}" if k > 1 else f"damaged-{path.name}" for k in itertools.count(1))
+    target = next(place for name in names if not (place := path.with_name(name)).exists())
+    path.rename(target)
+    say(f"{path} is damaged ({why}) and was moved to {target.name}")
 
 
 def flush(*paths: Path) -> None:
@@ -152,11 +152,11 @@ def flush(*paths: Path) -> None:
 
 def refuse_impossible(folder: Path) -> None:
     """Raise `StorageError` if a folder cannot exist: a file or a broken link is in the way, or a name is too long."""
-    whole = folder.absolute()
-    if any(len(os.fsencode(name)) > NAME_BYTES for name in whole.parts) or len(os.fsencode(whole)) > PATH_BYTES:
+    absolute = folder.absolute()
+    if any(len(os.fsencode(name)) > NAME_BYTES for name in absolute.parts) or len(os.fsencode(absolute)) > PATH_BYTES:
         possible = f"names have at most {NAME_BYTES} bytes, {PATH_BYTES} with the folders that they are in"
         raise StorageError(f"{str(folder)[:60]}... is too long: {possible}")
-    for path in (*reversed(whole.parents), whole):
+    for path in (*reversed(absolute.parents), absolute):
         if path.is_symlink() and not path.exists():
             raise StorageError(f"{path} is a link to {os.readlink(path)}, which is not there: choose another folder")
         if path.exists() and not path.is_dir():

@@ -1,6 +1,6 @@
-"""The door for what earlier releases wrote: records, checkpoints and tables enter here and leave in today's format.
+"""Converts the records, checkpoints and tables of earlier releases to today's format when they are read.
 
-Nothing is changed on disk. What people write themselves, settings and scale files, enters by `planning.migrations`.
+Nothing is changed on disk. Settings and scale files are converted by `planning.migrations`.
 Snakemake imports this module at every start, so it imports pandas only when a history is read.
 """
 
@@ -49,7 +49,7 @@ class UnsupportedRun(Run):
 
     @functools.cached_property
     def hash(self) -> str:
-        """For a copy with another seed, by which the seeds of an experiment are grouped."""
+        """SHA-256 of the stored settings. Only `Run.group` needs it: a record's own run has its stored hash."""
         return hashlib.sha256(json.dumps(self.identity(), sort_keys=True).encode()).hexdigest()
 
 

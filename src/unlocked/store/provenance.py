@@ -75,9 +75,9 @@ def processor_generation() -> str:
     """
     import torch
 
-    said = read_cpuinfo()
+    cpuinfo = read_cpuinfo()
     numbers = [
-        f"{label} {said[name]}" for label, name in (("family", "cpu family"), ("model", "model")) if name in said
+        f"{label} {cpuinfo[name]}" for label, name in (("family", "cpu family"), ("model", "model")) if name in cpuinfo
     ]
     return " ".join([*numbers, torch.backends.cpu.get_cpu_capability()])
 

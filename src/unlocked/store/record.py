@@ -108,7 +108,7 @@ class Record:
         The columns are the settings by dotted name, the status, final metrics, event counts, cost and provenance.
         """
         summary = self.summary
-        made = self.summary["provenance"]
+        provenance = self.summary["provenance"]
         return {
             **flatten(self.run.identity()),
             "runtime.device": self.run.device,
@@ -120,10 +120,10 @@ class Record:
             **{f"counts.{name}": count for name, count in summary["counts"].items()},
             "wall_seconds": summary["durations"]["wall_seconds"],
             "memory_mb": summary["peak_memory_mb"],
-            **{name: made[name] for name in ("commit", "dirty", "code", "threads", "versions", "hardware")},
-            "data_source": made["data"]["source"],
-            "data_checksum": made["data"]["checksum"],
-            "data_copies": made["data"].get("copies", ""),
+            **{name: provenance[name] for name in ("commit", "dirty", "code", "threads", "versions", "hardware")},
+            "data_source": provenance["data"]["source"],
+            "data_checksum": provenance["data"]["checksum"],
+            "data_copies": provenance["data"].get("copies", ""),
         }
 
 
@@ -144,7 +144,7 @@ def partial_folder(folder: Path) -> Path:
 
 
 def _locate_summary_copy(folder: Path) -> Path:
-    """The summary is an output file of Snakemake, which deletes it if the job is killed after the training."""
+    """Return the path of a summary's backup. Snakemake deletes the original if a job is killed after its training."""
     return folder.parent / "locks" / f"{folder.name.removesuffix(checkpoints.PARTIAL)}.json"
 
 
@@ -203,8 +203,8 @@ def load(folder: str | Path) -> Record:
         state = "is unfinished: run the workflow again" if partial_folder(folder).exists() else "does not exist"
         raise DataError(f"record {folder} {state}")
     try:
-        if (wrong := integrity.find_damage(folder)) is not None:
-            raise ValueError(wrong)
+        if (damage := integrity.find_damage(folder)) is not None:
+            raise ValueError(damage)
         run, history, summary = migrations.read_record(folder)
         jsonschema.Draft202012Validator(SCHEMA).validate(summary)
     except NewerFormatError:
@@ -234,20 +234,23 @@ def load_latest(
     This is the checkpoint of a training under way, else the record, else a checkpoint that was kept apart. Records
     among the `loaded` ones are not read again.
     """
-    records = {one.folder: one for one in loaded}
-    found: dict[str, Record] = {}
+    records = {record.folder: record for record in loaded}
+    latest: dict[str, Record] = {}
     for folder in list_folders(results, scale):
         saved = checkpoints.list_saved(folder)
         if is_record(folder):
-            saved = [one for one in saved if one.path.parent == partial_folder(folder)]
+            saved = [record for record in saved if record.path.parent == partial_folder(folder)]
         try:
-            one = load_unfinished(saved[0], planned.get(folder.name)) if saved else records.get(folder) or load(folder)
+            if saved:
+                record = load_unfinished(saved[0], planned.get(folder.name))
+            else:
+                record = records.get(folder) or load(folder)
         except DataError as error:
             say(str(error))
             continue
-        if one.run_id == folder.name or one.run_id not in found:  # folders of 0.1.0 have other names
-            found[one.run_id] = one
-    return found
+        if record.run_id == folder.name or record.run_id not in latest:  # folders of 0.1.0 have other names
+            latest[record.run_id] = record
+    return latest
 
 
 def is_record(folder: Path) -> bool:
@@ -272,18 +275,21 @@ def load_all(folder: str | Path) -> pd.DataFrame:
     """
     records = list(load_readable(sorted(path.parent for path in Path(folder).rglob("summary.json"))))
     runs = (
-        to_frames(records).runs.rename_axis("run_id").reset_index().assign(folder=[str(one.folder) for one in records])
+        to_frames(records)
+        .runs.rename_axis("run_id")
+        .reset_index()
+        .assign(folder=[str(record.folder) for record in records])
     )
-    stored = pd.DataFrame([summary_by_place(one.summary) for one in records])
+    stored = pd.DataFrame([flatten_summary(record.summary) for record in records])
     return pd.concat([runs, stored[[name for name in stored if name not in runs]]], axis=1)
 
 
-def summary_by_place(summary: Mapping[str, Any]) -> dict[str, Any]:
+def flatten_summary(summary: Mapping[str, Any]) -> dict[str, Any]:
     """Return the single values in a summary by dotted name."""
     return {name: value for name, value in flatten(summary).items() if not isinstance(value, list)}
 
 
 def set_damaged_aside(folder: Path) -> None:
     """Rename a damaged record, so that a new one can take its place. The caller must hold the run's lock."""
-    if folder.exists() and (wrong := integrity.find_damage(folder)) is not None:
-        integrity.set_aside(folder, wrong)
+    if folder.exists() and (damage := integrity.find_damage(folder)) is not None:
+        integrity.set_aside(folder, damage)

@@ -33,13 +33,16 @@ def shrink_state(state: Any, momentum: str) -> Any:
     return small
 
 
-def _is_same(one: Any, other: Any) -> bool:
-    return isinstance(one, Tensor) and isinstance(other, Tensor) and one.dtype == other.dtype and one.equal(other)
+def _is_same(first: Any, second: Any) -> bool:
+    are_tensors = isinstance(first, Tensor) and isinstance(second, Tensor)
+    return are_tensors and first.dtype == second.dtype and bool(first.equal(second))
 
 
 def widen_state(state: Any) -> Any:
     """Return a result of `shrink_state` with ordinary tensors, each with memory of its own."""
-    return tree_map_only(Tensor, lambda one: one.float() if one.dtype == torch.float16 else one.clone(), state)
+    return tree_map_only(
+        Tensor, lambda tensor: tensor.float() if tensor.dtype == torch.float16 else tensor.clone(), state
+    )
 
 
 def hash_unordered(data: Dataset) -> str:

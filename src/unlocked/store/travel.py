@@ -1,7 +1,8 @@
 """Moves runs between machines: packs them with their checkpoints and weights, and restores them.
 
 A pack is a file of `archive` in which `<run_id>/` also holds the weights of a finished run or the state of another.
-Both ways, a version of a run gives way only to one that is from the same code and images and at least as good.
+In packing and restoring, a version of a run is only replaced by one that is at least as good, and from the same
+code and images.
 """
 
 from __future__ import annotations
@@ -32,8 +33,8 @@ RESTORED = "restored"
 CONTINUABLE = "unfinished, to go on with"
 BUSY = "left out, being trained here"
 SMALL_STATE = "state.pt"  # a small checkpoint whose `rows` is only their number, since the pack has the history
-_HAS_GONE_ON = "has gone on training meanwhile: run the command again"
-_FILE = re.compile(rf"checkpoint-[0-9a-f]{{32}}\.pt|{re.escape(SMALL_STATE)}|{re.escape(WEIGHTS)}")
+_TRAINED_MEANWHILE = "has gone on training meanwhile: run the command again"
+_ATTACHMENT_NAME = re.compile(rf"checkpoint-[0-9a-f]{{32}}\.pt|{re.escape(SMALL_STATE)}|{re.escape(WEIGHTS)}")
 
 
 @dataclass(frozen=True)
@@ -46,30 +47,31 @@ class Version:
 
     @property
     def rank(self) -> tuple[int, ...]:
-        """Larger for the better one: finished, further, exact. Weights in full precision are the largest."""
+        """A sort key that is larger for the better version: finished first, then further, then in full precision."""
         summary = self.record.summary
         if self.record.unfinished:
             return 0, bool(self.file), summary["counts"]["gradients"], not summary.get("small")
         return 1, self.size
 
     def covers(self, other: Version) -> bool:
-        """Return whether nothing is lost if another version of the run gives way to this one."""
-        ours, theirs = (integrity.name_origin(one.record.summary, one.record.run) for one in (self, other))
+        """Return whether this version can replace `other` without a loss."""
+        ours, theirs = (integrity.name_origin(result.record.summary, result.record.run) for result in (self, other))
         has_results = other.record.unfinished or self.record.summary["metrics"] == other.record.summary["metrics"]
         return ours == theirs and bool(has_results) and self.rank >= other.rank
 
 
-def _is_current(one: Record) -> bool:
-    return integrity.has_same_code(one.summary["provenance"], one.run) and not images.have_changed(one.summary, one.run)
+def _is_current(result: Record) -> bool:
+    has_same_code = integrity.has_same_code(result.summary["provenance"], result.run)
+    return has_same_code and not images.have_changed(result.summary, result.run)
 
 
 def _read_finished(folder: Path) -> Version:
     """Return the record in a folder, with its weights if they are intact."""
-    one = record.load(folder)
-    weights = one.folder / WEIGHTS
-    if weights.is_file() and one.summary["files"].get(WEIGHTS) in (None, integrity.hash_file(weights)):
-        return Version(one, weights, weights.stat().st_size)
-    return Version(one)
+    result = record.load(folder)
+    weights = result.folder / WEIGHTS
+    if weights.is_file() and result.summary["files"].get(WEIGHTS) in (None, integrity.hash_file(weights)):
+        return Version(result, weights, weights.stat().st_size)
+    return Version(result)
 
 
 def _read_folder(folder: Path, run: Run | None) -> tuple[list[Version], list[str]]:
@@ -102,10 +104,10 @@ def _read_pack(packed: zipfile.ZipFile, path: Path, results: Path) -> list[Versi
     try:
         records = list(archive.read_as_trained(path, results))
         validator = jsonschema.Draft202012Validator(record.SCHEMA)
-        for one in records:
-            validator.validate(one.summary)
-            if one.run.id != one.run_id or one.folder.name != one.run_id or one.run.paper not in PAPERS:
-                raise ValueError(f"{one.run_id} does not have the settings of its name")
+        for result in records:
+            validator.validate(result.summary)
+            if result.run.id != result.run_id or result.folder.name != result.run_id or result.run.paper not in PAPERS:
+                raise ValueError(f"{result.run_id} does not have the settings of its name")
         if damaged := packed.testzip():
             raise ValueError(f"its {damaged} is damaged")
     except DataError:
@@ -115,10 +117,10 @@ def _read_pack(packed: zipfile.ZipFile, path: Path, results: Path) -> list[Versi
     files = {
         member.filename.partition("/")[0]: (zipfile.Path(packed, member.filename), member.file_size)
         for member in packed.infolist()
-        if _FILE.fullmatch(member.filename.partition("/")[2])
+        if _ATTACHMENT_NAME.fullmatch(member.filename.partition("/")[2])
     }
-    keys = archive.list_keys([one.run_id for one in records])
-    return [Version(one, *files.get(key, (None, 0))) for one, key in zip(records, keys, strict=True)]
+    keys = archive.list_keys([result.run_id for result in records])
+    return [Version(result, *files.get(key, (None, 0))) for result, key in zip(records, keys, strict=True)]
 
 
 def _open_pack(path: Path) -> zipfile.ZipFile:
@@ -145,29 +147,29 @@ def pack_runs(
         try:
             intact, lacking = _read_folder(folder, planned.get(folder.name))
         except FileNotFoundError:
-            raise DataError(f"{folder.name} {_HAS_GONE_ON}") from None
+            raise DataError(f"{folder.name} {_TRAINED_MEANWHILE}") from None
         here += intact
         problems += lacking
     if not here:
         raise DataError(f"nothing was packed: {'; '.join(problems)}")
     with ExitStack() as stack:
-        before = _stamp(path)
+        before = _read_size_and_time(path)
         try:
             earlier = _read_pack(stack.enter_context(_open_pack(path)), path, Path()) if before else []
         except DataError as error:
             raise DataError(f"{error}; it stays as it is, so give --out another name") from None
         versions = _merge([*earlier, *here])
 
-        def write(whole: Path) -> None:
-            _write_pack(versions, whole, small)
-            if _stamp(path) != before:
+        def write(temporary: Path) -> None:
+            _write_pack(versions, temporary, small)
+            if _read_size_and_time(path) != before:
                 raise DataError(f"{path} was written by another call meanwhile: run the command again")
 
         atomically(path, write)
     return [*{version.record.run_id: version.record for version in versions}.values()], problems
 
 
-def _stamp(path: Path) -> tuple[int, int] | None:
+def _read_size_and_time(path: Path) -> tuple[int, int] | None:
     """Return size and time of a file; None if it is missing or empty."""
     return (size, path.stat().st_mtime_ns) if path.exists() and (size := path.stat().st_size) else None
 
@@ -196,18 +198,18 @@ def _write_pack(versions: list[Version], path: Path, small: bool) -> None:
                 with source.open("rb") as reader, packed.open(f"{key}/{source.name}", "w", force_zip64=True) as writer:
                     shutil.copyfileobj(reader, writer)
             if isinstance(file, Path) and not (file.exists() and file.stat().st_size == version.size):
-                raise DataError(f"{version.record.run_id} {_HAS_GONE_ON}")
+                raise DataError(f"{version.record.run_id} {_TRAINED_MEANWHILE}")
     integrity.flush(path)
 
 
 def _mark_small(version: Version) -> Version:
-    one = version.record
-    if one.unfinished and isinstance(version.file, Path):
-        return replace(version, record=replace(one, summary=one.summary | {"small": True}))
+    result = version.record
+    if result.unfinished and isinstance(version.file, Path):
+        return replace(version, record=replace(result, summary=result.summary | {"small": True}))
     return version
 
 
-def _shrink_file(one: Record, file: Path, folder: Path) -> Path:
+def _shrink_file(result: Record, file: Path, folder: Path) -> Path:
     """Write the small version of a run's checkpoint or weights into a folder."""
     import torch
     from safetensors.torch import save_file
@@ -219,13 +221,15 @@ def _shrink_file(one: Record, file: Path, folder: Path) -> Path:
         save_file({name: halve(tensor) for name, tensor in weights.items()}, folder / WEIGHTS, metadata)
         return folder / WEIGHTS
     state = checkpoints.load_state(file)
-    training = shrink_state(state["training"], PAPERS[one.run.paper].momentum_key)
-    torch.save(state | {"training": training, "summary": one.summary, "rows": len(state["rows"])}, folder / SMALL_STATE)
+    training = shrink_state(state["training"], PAPERS[result.run.paper].momentum_key)
+    torch.save(
+        state | {"training": training, "summary": result.summary, "rows": len(state["rows"])}, folder / SMALL_STATE
+    )
     return folder / SMALL_STATE
 
 
 def restore_runs(path: Path, results: Path) -> dict[str, str]:
-    """Restore what a pack has and `results` has not, or only worse or damaged.
+    """Restore the runs of a pack that are missing, damaged or less advanced in `results`.
 
     Returns what became of each run; empty if it was finished here. The whole file is checked first. Raises `DataError`
     if it is damaged or holds something else.
@@ -233,32 +237,32 @@ def restore_runs(path: Path, results: Path) -> dict[str, str]:
     outcomes: dict[str, str] = {}
     with _open_pack(path) as packed:
         for version in reversed(_read_pack(packed, path, results)):
-            one = version.record
-            with try_lock(one.folder) as is_mine:
+            result = version.record
+            with try_lock(result.folder) as is_mine:
                 if is_mine:
-                    record.finish_replacing(one.folder)
-                restore = _restore_state if one.unfinished else _restore_record
+                    record.finish_replacing(result.folder)
+                restore = _restore_state if result.unfinished else _restore_record
                 outcome = restore(version) if is_mine else BUSY
-            outcomes[one.run_id] = outcomes.get(one.run_id) or outcome
+            outcomes[result.run_id] = outcomes.get(result.run_id) or outcome
     return outcomes
 
 
 def _restore_record(version: Version) -> str:
-    one = version.record
+    result = version.record
     with suppress(OSError):
-        one.folder.rmdir()  # if it is empty
-    record.set_damaged_aside(one.folder)
-    if record.is_record(one.folder):
-        here = _read_finished(one.folder)
-        is_same = all(here.record.summary[key] == one.summary[key] for key in ("metrics", "durations"))
-        if is_same or not _is_current(one) or integrity.is_valid(one.folder, one.run):
+        result.folder.rmdir()  # if it is empty
+    record.set_damaged_aside(result.folder)
+    if record.is_record(result.folder):
+        here = _read_finished(result.folder)
+        is_same = all(here.record.summary[key] == result.summary[key] for key in ("metrics", "durations"))
+        if is_same or not _is_current(result) or integrity.is_valid(result.folder, result.run):
             return _restore_weights(version, here)
-    checkpoints.keep_others_apart(one.folder, one.run, one.summary)
-    (record.partial_folder(one.folder) / WEIGHTS).unlink(missing_ok=True)
+    checkpoints.keep_others_apart(result.folder, result.run, result.summary)
+    (record.partial_folder(result.folder) / WEIGHTS).unlink(missing_ok=True)
     if version.file:
-        _extract(version.file, record.partial_folder(one.folder))
-    _forget_mirror(one)
-    record.write(one.folder, one.run, one.history, one.summary)
+        _extract(version.file, record.partial_folder(result.folder))
+    _forget_mirror(result)
+    record.write(result.folder, result.run, result.history, result.summary)
     return RESTORED
 
 
@@ -274,27 +278,27 @@ def _restore_weights(version: Version, here: Version) -> str:
 
 
 def _restore_state(version: Version) -> str:
-    one = version.record
-    for path in checkpoints.list_checkpoints(one.folder) if version.file else ():
+    result = version.record
+    for path in checkpoints.list_checkpoints(result.folder) if version.file else ():
         if not checkpoints.is_intact(path):
             integrity.set_aside(path, "its content is not what was written")
-    better = [here for here in _read_folder(one.folder, one.run)[0] if here.covers(version)]
-    if any(not here.record.unfinished for here in better) and not integrity.is_rejected(one.folder):
+    better = [here for here in _read_folder(result.folder, result.run)[0] if here.covers(version)]
+    if any(not here.record.unfinished for here in better) and not integrity.is_rejected(result.folder):
         return ""
     if version.file is None:
         return "left out, unfinished and without a state"
     if any(here.record.unfinished for here in better):
         return "left out, as far or further here"
-    rows = one.history.to_dict("records")
-    folder = Path(f"{one.folder}{checkpoints.PARTIAL if _is_current(one) else checkpoints.KEPT}")
+    rows = result.history.to_dict("records")
+    folder = Path(f"{result.folder}{checkpoints.PARTIAL if _is_current(result) else checkpoints.KEPT}")
     if version.file.name == SMALL_STATE:
         path = _extract_small_state(version.file, folder, rows)
     else:
         path = _extract(version.file, folder)
     checkpoints.write_progress(
-        path, {"settings": one.run.settings(), "summary": one.summary, "rows": rows, "latest": []}
+        path, {"settings": result.run.settings(), "summary": result.summary, "rows": rows, "latest": []}
     )
-    _forget_mirror(one)
+    _forget_mirror(result)
     return CONTINUABLE
 
 
@@ -310,9 +314,9 @@ def _extract_small_state(member: Path | zipfile.Path, folder: Path, rows: list[d
     return new.replace(folder / checkpoints.checkpoint_name(new))
 
 
-def _forget_mirror(one: Record) -> None:
+def _forget_mirror(result: Record) -> None:
     """Remove the W&B files of an earlier state, so that they are made again from the longer history."""
-    shutil.rmtree(f"{one.folder}.wandb", ignore_errors=True)
+    shutil.rmtree(f"{result.folder}.wandb", ignore_errors=True)
 
 
 def _extract(member: Path | zipfile.Path, folder: Path) -> Path:

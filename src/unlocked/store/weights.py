@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from unlocked.vision.classifier import Classifier, Inputs
     from unlocked.vision.data import Dataset
 
-PROBES = 4  # images of noise
+PROBE_IMAGES = 4  # images of noise
 LOGITS_TOLERANCE = 1e-3  # relative to the largest logit, for the rounding of other processors
 ROUGH_TOLERANCE = 5e-2  # the same for weights in half precision, and for GPUs
 ACCURACY_TOLERANCE = 0.005  # for the same reasons, besides one image
@@ -45,7 +45,7 @@ def save_weights(network: nn.Module, run: Run, data: Dataset, folder: Path) -> N
 
     state = capture_state(network) if run.list_plugins() else network.state_dict()
     tensors = {name: tensor.detach().cpu().contiguous().clone() for name, tensor in state.items()}
-    logits = _probe(network, run, data.channels, data.size).tolist()
+    logits = _compute_probe_logits(network, run, data.channels, data.size).tolist()
     # One entry, because safetensors writes several in a random order.
     metadata = {"model": json.dumps({"inputs": dataclasses.asdict(_describe_inputs(data)), "logits": logits})}
     (folder / WEIGHTS).write_bytes(save(tensors, metadata))
@@ -53,7 +53,7 @@ def save_weights(network: nn.Module, run: Run, data: Dataset, folder: Path) -> N
 
 
 def read_weights(path: Path) -> tuple[dict[str, Tensor], dict[str, str]]:
-    """Return the tensors and the metadata of such a file."""
+    """Return the tensors and the metadata of a safetensors file."""
     from safetensors import SafetensorError, safe_open
 
     try:
@@ -87,7 +87,7 @@ def load_model(folder: str | Path, *, data_root: str | Path | None = None) -> Cl
 
 
 def open_record(folder: Path, runtime: Mapping[str, Any]) -> Record:
-    """Return a record that has intact weights. Its run has the training's data folder, and else this `runtime`."""
+    """Return a record that has intact weights. Its run has this `runtime`, by default the training's data folder."""
     stored = record.load(folder)
     path = stored.folder / WEIGHTS
     if not path.is_file():
@@ -118,14 +118,14 @@ def build_classifier(stored: Record) -> Classifier:
     is_halved = any(tensor.dtype == torch.float16 for tensor in weights.values())
     tolerance = ROUGH_TOLERANCE if is_halved or {stored.device, run.device} != {"cpu"} else LOGITS_TOLERANCE
     allowed = tolerance * np.abs(np.nan_to_num(saved["logits"])).max()
-    logits = _probe(network, run, inputs.channels, inputs.size)
+    logits = _compute_probe_logits(network, run, inputs.channels, inputs.size)
     if not np.allclose(logits, saved["logits"], rtol=0, atol=allowed, equal_nan=True):
         raise _explain_other_network(stored, "it gives other logits")
     return Classifier(network, inputs, DATASETS[run["data.name"]]).eval()
 
 
 def _build_legacy_classifier(stored: Record, shape: Mapping[str, Any], weights: Mapping[str, Tensor]) -> Classifier:
-    """Without logits and inputs, only the training's images tell whether a user's network or images are the same."""
+    """Return the network of weights without logits and inputs. A user's network or images are checked by a test."""
     from unlocked.vision.classifier import Classifier, Inputs
 
     network = _rebuild_network(stored, shape, weights)
@@ -195,23 +195,23 @@ def _rebuild_network(stored: Record, shape: Mapping[str, int], weights: Mapping[
     return network.eval()
 
 
-def _probe(network: nn.Module, run: Run, channels: int, size: int) -> np.ndarray:
-    """Return a network's logits (`PROBES`, classes) for fixed noise. Changes neither it nor any generator."""
+def _compute_probe_logits(network: nn.Module, run: Run, channels: int, size: int) -> np.ndarray:
+    """Return a network's logits (`PROBE_IMAGES`, classes) for fixed noise. Changes neither it nor any generator."""
     import torch
 
     from unlocked.vision.models import seeded_globally
     from unlocked.vision.module_state import copy_module
 
-    noise = np.random.RandomState(0).standard_normal((PROBES, channels, size, size))  # the same in all versions
+    noise = np.random.RandomState(0).standard_normal((PROBE_IMAGES, channels, size, size))  # the same in all versions
     with torch.no_grad(), seeded_globally(0):
         return np.asarray(copy_module(network).eval()(torch.from_numpy(noise).float().to(run.device)).double().cpu())
 
 
 def _explain_other_network(stored: Record, symptom: str) -> DataError:
-    made = stored.summary["provenance"]
-    if plugins := made.get("plugins"):
+    provenance = stored.summary["provenance"]
+    if plugins := provenance.get("plugins"):
         cause = f"{' or '.join(plugins)} has changed since, or has state outside its modules"
     else:
-        cause = f"the code of {stored.run['model.name']} has changed since commit {str(made['commit'])[:8]}"
+        cause = f"the code of {stored.run['model.name']} has changed since commit {str(provenance['commit'])[:8]}"
     right = "go back to the code of the training, or train the run again"
     return DataError(f"{stored.run_id} is not the network that was trained ({symptom}): {cause}; {right}")

@@ -32,16 +32,16 @@ from unlocked.store.provenance import describe_process
 
 THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B
 SECONDS_TO_UPLOAD = 120  # time limit at the end of a run
-UPLOAD = "unlocked report --wandb --upload"
+UPLOAD_COMMAND = "unlocked report --wandb --upload"
 # Settings of W&B. Listing the installed packages would take 0.2 s per run.
 OWN = {"x_save_requirements": False, "console": "off", "silent": True}
-TAGGED = ("method", "target", "guess")  # settings that become tags
+TAGGED_SETTINGS = ("method", "target", "guess")  # settings that become tags
 MODES = {"": Runtime.wandb, "run": "online", "shared": "online", "dryrun": "offline"}  # for other values of WANDB_MODE
-TRUE = ("true", "1", "yes", "on")
+TRUE_WORDS = ("true", "1", "yes", "on")
 LONGEST_ID = 64  # characters in W&B's ids and tags
 LONGEST_NAME = 128  # in its names of groups and artifacts
-RESERVED = r"[:;,#?/'\\%]|\s+$"  # not allowed in ids
-DELETED = re.compile("created and deleted|Duplicate entry")  # how new and old servers refuse the id of a deleted run
+RESERVED_IN_IDS = r"[:;,#?/'\\%]|\s+$"  # not allowed in ids
+DELETED_RUN_ERROR = re.compile("created and deleted|Duplicate entry")  # of new and of old servers
 MOST_IDS = 100  # that are tried for a run whose predecessors were deleted
 
 
@@ -58,7 +58,7 @@ class Mirror:
         self.begun = False
         self.sent = 0
         self._wandb: Any = None
-        self._wanted = run.runtime.wandb != "disabled"
+        self._is_enabled = run.runtime.wandb != "disabled"
 
     def send(self, rows: Sequence[Mapping[str, Any]], continued: bool = False) -> None:
         """Send the rows that were added to a history since the last call.
@@ -67,31 +67,31 @@ class Mirror:
         because W&B may have lost some.
         """
         if not self.begun:
-            self._later(self._start, rows[0]["wall_time"], continued)
-        self._later(self._log, rows[self.sent :])
+            self._submit(self._start, rows[0]["wall_time"], continued)
+        self._submit(self._log, rows[self.sent :])
         self.begun = True
         self.sent = len(rows)
 
     def close(self, exit_code: int, final: Mapping[str, Any]) -> None:
         """Set the final values of the W&B run and end it. Blocks until W&B has written everything."""
-        if self.begun and (last := self._later(self._finish, exit_code, final)) is not None:
+        if self.begun and (last := self._submit(self._finish, exit_code, final)) is not None:
             last.result()
 
-    def _later(self, call: Callable[..., None], *arguments: Any) -> Future[None] | None:
-        return THREAD.submit(self._tracked, call, *arguments) if self._wanted else None
+    def _submit(self, call: Callable[..., None], *arguments: Any) -> Future[None] | None:
+        return THREAD.submit(self._call_guarded, call, *arguments) if self._is_enabled else None
 
-    def _tracked(self, call: Callable[..., None], *arguments: Any) -> None:
+    def _call_guarded(self, call: Callable[..., None], *arguments: Any) -> None:
         """Call a function that uses W&B. If it fails, print one line and stop using W&B for this run."""
         try:
-            if self._wanted:
+            if self._is_enabled:
                 call(*arguments)
         except Exception as error:
             say(f"{self.folder.name} is not mirrored to W&B ({one_line(error)}); its record is complete")
-            self._wanted = False
+            self._is_enabled = False
 
     def _start(self, first_seconds: float, continued: bool) -> None:
-        self._wanted = (mode := mode_of(self.run.runtime)) != "disabled"
-        if self._wanted:
+        self._is_enabled = (mode := choose_mode(self.run.runtime)) != "disabled"
+        if self._is_enabled:
             self._wandb = start_wandb(self.run, self.folder, self.items, mode, first_seconds, continued)
 
     def _log(self, rows: Sequence[Mapping[str, Any]]) -> None:
@@ -101,15 +101,16 @@ class Mirror:
         try:
             finish_run(self._wandb, exit_code, final)
         except TimeoutError:
-            say(f"{self.folder.name}: the upload to W&B is incomplete; continue it: {UPLOAD} --scale {self.run.scale}")
+            command = f"{UPLOAD_COMMAND} --scale {self.run.scale}"
+            say(f"{self.folder.name}: the upload to W&B is incomplete; continue it: {command}")
         if final["status"] != UNFINISHED:
             shutil.move(working_folder(self.folder) / "wandb", self.folder / "wandb")
             working_folder(self.folder).rmdir()
 
 
-def log_rows(opened: Any, rows: Iterable[Mapping[str, Any]]) -> None:
-    for step, values in by_step(rows).items():
-        opened.log(values, step=step)
+def log_rows(wandb_run: Any, rows: Iterable[Mapping[str, Any]]) -> None:
+    for step, values in group_by_step(rows).items():
+        wandb_run.log(values, step=step)
 
 
 def has_key() -> bool:
@@ -120,14 +121,14 @@ def has_key() -> bool:
     return bool(os.environ.get("WANDB_API_KEY") or read_netrc_auth(host=wandb.setup().settings.base_url))
 
 
-def finish_run(opened: Any, exit_code: int, final: Mapping[str, Any]) -> None:
+def finish_run(wandb_run: Any, exit_code: int, final: Mapping[str, Any]) -> None:
     """End a W&B run. Raise `TimeoutError` if its upload takes too long.
 
     A run is unfinished from its start, so that an older copy which pauses cannot take the end from a finished one.
     """
     if final["status"] != UNFINISHED:
-        opened.summary.update(dict(final))
-    opened.finish(exit_code=exit_code)
+        wandb_run.summary.update(dict(final))
+    wandb_run.finish(exit_code=exit_code)
 
 
 def working_folder(folder: Path) -> Path:
@@ -135,17 +136,17 @@ def working_folder(folder: Path) -> Path:
     return folder.with_name(f"{folder.name}.wandb")
 
 
-def mode_of(runtime: Runtime) -> str:
+def choose_mode(runtime: Runtime) -> str:
     """Return `online`, `offline` or `disabled`.
 
     This is the run's setting or, if that has its default value, what W&B's environment variables say.
     """
     if runtime.wandb != Runtime.wandb:
         return runtime.wandb
-    if os.environ.get("WANDB_DISABLED", "").lower() in TRUE:
+    if os.environ.get("WANDB_DISABLED", "").lower() in TRUE_WORDS:
         return "disabled"
-    asked = os.environ.get("WANDB_MODE", "").lower()
-    return MODES.get(asked) or choose("WANDB_MODE", asked, ("online", "offline", "disabled", "dryrun"))
+    requested = os.environ.get("WANDB_MODE", "").lower()
+    return MODES.get(requested) or choose("WANDB_MODE", requested, ("online", "offline", "disabled", "dryrun"))
 
 
 def destination(project: str | None, entity: str | None) -> dict[str, str | None]:
@@ -155,7 +156,7 @@ def destination(project: str | None, entity: str | None) -> dict[str, str | None
     return {"entity": entity or os.environ.get("WANDB_ENTITY"), "project": project}
 
 
-def fit_name(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED) -> str:
+def fit_name(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED_IN_IDS) -> str:
     """Return a name as W&B accepts it, by default as an id. A name that it accepts already is not changed.
 
     Others lose what matches `forbidden` and their end, and get a hash of the whole name, so that they stay distinct.
@@ -180,17 +181,17 @@ def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, first_s
     elif continued:
         name = read_id(place) or name
     is_online = mode == "online" and is_reachable()
-    more = {"mode": "online" if is_online else "offline", "resume": "allow" if is_online and continued else None}
+    options = {"mode": "online" if is_online else "offline", "resume": "allow" if is_online and continued else None}
     shutil.rmtree(place, ignore_errors=True)
     place.mkdir(parents=True, exist_ok=True)
-    tags = tags_of(run, items, describe_process()["commit"])
+    tags = list_tags(run, items, describe_process()["commit"])
     for candidate in list_ids(name):
         try:
             return open_run(
-                run, tags, {"x_disable_stats": not run.runtime.wandb_system}, id=candidate, dir=place, **more
+                run, tags, {"x_disable_stats": not run.runtime.wandb_system}, id=candidate, dir=place, **options
             )
         except Exception as error:
-            if not DELETED.search(str(error)):
+            if not DELETED_RUN_ERROR.search(str(error)):
                 raise
     raise DataError(f"W&B refuses {MOST_IDS} ids as deleted")
 
@@ -215,31 +216,31 @@ def list_ids(name: str) -> list[str]:
     return [fit_name(name), *(fit_name(name.replace("-", f"{number}-", 1)) for number in range(2, MOST_IDS + 1))]
 
 
-def open_run(run: Run, tags: list[str], own: Mapping[str, Any], **more: Any) -> Any:
+def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **options: Any) -> Any:
     """Open a W&B run with the name and the settings of `run`. Runs that differ only in the seed share a group.
 
-    `own` are settings of W&B, `more` are arguments of `wandb.init`.
+    `wandb_settings` are settings of W&B, `options` are arguments of `wandb.init`.
     """
     import wandb
 
     settings = run.identity()
-    opened = wandb.init(
+    wandb_run = wandb.init(
         name=run.id,
         group=group_of(run),
         job_type=run.study,
         tags=tags,
         config=settings,
         reinit="create_new",  # allows several W&B runs at once
-        settings=wandb.Settings(finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN, **own),
-        **destination(run.runtime.wandb_project, run.runtime.wandb_entity) | more,
+        settings=wandb.Settings(finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN, **wandb_settings),
+        **destination(run.runtime.wandb_project, run.runtime.wandb_entity) | options,
     )
     axis = "epoch" if "epochs" in settings.get("optim", {}) else "virtual_time"
     for name in ("epoch", "virtual_time"):
-        opened.define_metric(name)
-    opened.define_metric("*", step_metric=axis)
-    if not opened.resumed:
-        opened.summary.update({"status": UNFINISHED})
-    return opened
+        wandb_run.define_metric(name)
+    wandb_run.define_metric("*", step_metric=axis)
+    if not wandb_run.resumed:
+        wandb_run.summary.update({"status": UNFINISHED})
+    return wandb_run
 
 
 @functools.cache
@@ -260,38 +261,38 @@ def group_of(run: Run) -> str:
     return fit_name(run.group, LONGEST_NAME, "")
 
 
-def tags_of(run: Run, items: Iterable[str], commit: str | None) -> list[str]:
+def list_tags(run: Run, items: Iterable[str], commit: str | None) -> list[str]:
     """Return the tags of a run.
 
     They look like `paper:acid`, `scale:quick`, `seed:0`, `method:acid`, `item:acid_figure_1`, `commit:0123abcd`.
     """
     settings = run.identity()
     tags = {"paper": run.paper, "scale": run.scale, "seed": run.seed}
-    tags |= {key: settings[key] for key in TAGGED if key in settings}
-    own = [f"{key}:{value}" for key, value in tags.items()]
-    own += [*(f"item:{name}" for name in items), f"commit:{(commit or 'unknown')[:12]}"]
-    return [*map(fit_tag, own)]
+    tags |= {key: settings[key] for key in TAGGED_SETTINGS if key in settings}
+    texts = [f"{key}:{value}" for key, value in tags.items()]
+    texts += [*(f"item:{name}" for name in items), f"commit:{(commit or 'unknown')[:12]}"]
+    return [*map(fit_tag, texts)]
 
 
-def by_step(rows: Iterable[Mapping[str, Any]]) -> dict[int, dict[str, Any]]:
+def group_by_step(rows: Iterable[Mapping[str, Any]]) -> dict[int, dict[str, Any]]:
     """Convert the rows of a history to what W&B logs: a dict of values for each step.
 
     Each block has a metric of its own, and the values of all workers become one histogram.
     """
     import wandb
 
-    found: dict[int, dict[str, Any]] = {}
+    steps: dict[int, dict[str, Any]] = {}
     workers: dict[tuple[int, str], list[float]] = {}
     for row in rows:
-        values = found.setdefault(row["step"], {"epoch": row["epoch"], "virtual_time": row["virtual_time"]})
+        values = steps.setdefault(row["step"], {"epoch": row["epoch"], "virtual_time": row["virtual_time"]})
         if row["index"] >= 0 and row["metric"].startswith("worker_"):
             workers.setdefault((row["step"], row["metric"]), []).append(row["value"])
         else:
             values[row["metric"] if row["index"] < 0 else f"{row['metric']}/{row['index']}"] = row["value"]
-    for (step, metric), values_of in workers.items():
-        if numbers := list(filter(math.isfinite, values_of)):
-            found[step][metric] = wandb.Histogram(numbers, num_bins=20)
-    return found
+    for (step, metric), worker_values in workers.items():
+        if numbers := list(filter(math.isfinite, worker_values)):
+            steps[step][metric] = wandb.Histogram(numbers, num_bins=20)
+    return steps
 
 
 @functools.cache
@@ -308,14 +309,14 @@ def is_reachable() -> bool:
         with suppress(urllib.error.HTTPError):  # an HTTP error is an answer, too
             urllib.request.urlopen(url, timeout=10).close()
     except (OSError, ValueError) as error:
-        return offline(f"W&B at {url} cannot be reached ({error})")
+        return _warn_offline(f"W&B at {url} cannot be reached ({error})")
     try:
         wandb.Api()
     except Exception as error:
-        return offline(f"there is no key for W&B at {url} ({one_line(error)})")
+        return _warn_offline(f"there is no key for W&B at {url} ({one_line(error)})")
     return True
 
 
-def offline(reason: str) -> bool:
-    say(f"{reason}; runs are kept offline, upload them later with `{UPLOAD}`")
+def _warn_offline(reason: str) -> bool:
+    say(f"{reason}; runs are kept offline, upload them later with `{UPLOAD_COMMAND}`")
     return False

@@ -21,11 +21,11 @@ from unlocked.store.integrity import hash_summary, unseal_summary
 from unlocked.store.record import Record
 from unlocked.tracking import logger
 
-PART = 200  # runs in a page of W&B's list, and between two lines of progress
-AT_ONCE = 8  # runs written in parallel, since most of the time is spent waiting for W&B
+PAGE_SIZE = 200  # runs in a page of W&B's list, and between two lines of progress
+PARALLEL_RUNS = 8  # runs written in parallel, since most of the time is spent waiting for W&B
 SUMMARY = "summary"  # how the ids of summary runs begin
 # W&B would record the present machine and checkout, not those of the run, in 0.1 s each.
-OVER = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": True, "x_disable_stats": True}
+REPLAY_SETTINGS = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": True, "x_disable_stats": True}
 RETRAINED = "history:retrained"  # tags of runs that were shipped without their histories
 NO_HISTORY = "history:none"
 NOTES = {
@@ -35,52 +35,52 @@ NOTES = {
 
 
 @dataclass(frozen=True)
-class Remote:
+class RemoteRun:
     """What a project has of a run."""
 
     has_ended: bool  # whether its last upload was received to the end
     status: str | None
     step: int
 
-    def covers(self, one: Record) -> bool:
+    def covers(self, record: Record) -> bool:
         """Return whether it is this state of the run, or a later one."""
-        if one.unfinished:
-            return bool(self.step >= one.history["step"].max())
-        return self.has_ended and self.status == one.summary["status"]
+        if record.unfinished:
+            return bool(self.step >= record.history["step"].max())
+        return self.has_ended and self.status == record.summary["status"]
 
 
-def mark(one: Record, sources: Sources) -> str:
+def mark(record: Record, sources: Sources) -> str:
     """Return the tag of a run that was shipped without its history, and an empty string for other runs."""
-    if one.run_id in sources.retrained:
+    if record.run_id in sources.retrained:
         return RETRAINED
-    return NO_HISTORY if one.history.empty else ""
+    return NO_HISTORY if record.history.empty else ""
 
 
-def replay(one: Record, sources: Sources, **more: Any) -> Path:
-    """Write a record as a W&B run, and return the folder of W&B's files. `more` are arguments of `wandb.init`."""
-    tags = logger.tags_of(one.run, sources.plan.items_of(one.run_id), one.summary["provenance"]["commit"])
-    notes = f"This run {one.describe_restarts()}." if one.restarts else None
-    if tag := mark(one, sources):
+def replay(record: Record, sources: Sources, **options: Any) -> Path:
+    """Write a record as a W&B run, and return the folder of W&B's files. `options` are arguments of `wandb.init`."""
+    tags = logger.list_tags(record.run, sources.plan.items_of(record.run_id), record.summary["provenance"]["commit"])
+    notes = f"This run {record.describe_restarts()}." if record.restarts else None
+    if tag := mark(record, sources):
         tags.append(tag)
         notes = NOTES[tag]
-    opened = logger.open_run(one.run, tags, OVER, notes=notes, **more)
-    logger.log_rows(opened, one.history.to_dict("records"))
-    logger.finish_run(opened, 0, {"status": one.summary["status"], **one.summary["metrics"]})
+    opened = logger.open_run(record.run, tags, REPLAY_SETTINGS, notes=notes, **options)
+    logger.log_rows(opened, record.history.to_dict("records"))
+    logger.finish_run(opened, 0, {"status": record.summary["status"], **record.summary["metrics"]})
     return Path(opened.settings.sync_dir)
 
 
-def name_state(one: Record) -> str:
+def name_state(record: Record) -> str:
     """Return a W&B id that changes with every state of a run."""
-    return logger.fit_name(f"{one.run_id}-{hash_summary(unseal_summary(one.summary))[:8]}")
+    return logger.fit_name(f"{record.run_id}-{hash_summary(unseal_summary(record.summary))[:8]}")
 
 
 def write_all(write: Callable[[str], str | None], names: Collection[str]) -> list[str]:
     """Call `write` with each id, in parallel, and return its results other than None. The first error ends it."""
     results = []
-    with ThreadPoolExecutor(AT_ONCE) as pool:
+    with ThreadPoolExecutor(PARALLEL_RUNS) as pool:
         for result in pool.map(write, names):
             results.append(result)
-            if len(results) % PART == 0:
+            if len(results) % PAGE_SIZE == 0:
                 say(f"{len(results)} of {len(names)} W&B runs are written")
     return [result for result in results if result is not None]
 
@@ -92,39 +92,42 @@ def browse(sources: Sources) -> Path:
     """
     folder = sources.results / sources.plan.scale.name / "browse"
     # Viewers open the newest run, so those of the first figure are written last.
-    wanted = {name_state(one): one for one in reversed(sources.mirrored.values()) if not one.history.empty}
-    if not wanted:
+    to_write = {
+        name_state(record): record for record in reversed(sources.mirrored.values()) if not record.history.empty
+    }
+    if not to_write:
         raise DataError(f"{folder.parent}: there are no runs with their histories; train some, or build an item")
     folder.mkdir(parents=True, exist_ok=True)
     for path in [*folder.glob("run-*")]:
         if path.is_symlink():
             path.unlink()
-        elif wanted.pop(path.name.split("-", 2)[-1], None) is None:
+        elif to_write.pop(path.name.split("-", 2)[-1], None) is None:
             shutil.rmtree(path)
 
     def write(name: str) -> None:
         with tempfile.TemporaryDirectory(prefix=".", dir=folder) as draft:  # a kill must leave no incomplete run
-            made = replay(wanted[name], sources, id=name, dir=draft, mode="offline")
-            made.rename(folder / made.name.removeprefix("offline-"))
+            written = replay(to_write[name], sources, id=name, dir=draft, mode="offline")
+            written.rename(folder / written.name.removeprefix("offline-"))
 
-    write_all(write, wanted)
+    write_all(write, to_write)
     return folder
 
 
-def fetch_runs(sources: Sources, to: dict[str, str]) -> dict[str, Remote]:
+def fetch_runs(sources: Sources, to: dict[str, str]) -> dict[str, RemoteRun]:
     """Ask a project for the scale's runs, and return them by W&B's id."""
     import wandb
 
     tags = {"tags": {"$in": [logger.fit_tag(f"scale:{sources.plan.scale.name}")]}}
     try:
-        runs = [*wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PART, lazy=False)]
+        runs = [*wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PAGE_SIZE, lazy=False)]
     except ValueError:  # the project does not exist yet
         return {}
-    found = {}
+    remotes = {}
     for run in runs:
         summary = run.summary_metrics
-        found[run.id] = Remote(run.state in ("finished", "failed"), summary.get("status"), summary.get("_step", -1))
-    return found
+        has_ended = run.state in ("finished", "failed")
+        remotes[run.id] = RemoteRun(has_ended, summary.get("status"), summary.get("_step", -1))
+    return remotes
 
 
 def find_free_id(name: str, to: dict[str, str]) -> str:
@@ -146,26 +149,30 @@ def is_deleted(name: str, to: dict[str, str]) -> bool:
     try:
         wandb.Api().create_run(run_id=name, project=to["project"], entity=to["entity"] or None)
     except Exception as error:  # other errors are left to the call that sends the run
-        return bool(logger.DELETED.search(str(error)))
+        return bool(logger.DELETED_RUN_ERROR.search(str(error)))
     return False
 
 
-def choose_id(one: Record, there: Collection[str]) -> str:
+def choose_id(record: Record, remote_runs: Collection[str]) -> str:
     """Return the id under which a project has a training, or else its usual one."""
-    if one.history.empty:
-        usual = name_state(one)
+    if record.history.empty:
+        usual = name_state(record)
     else:
-        written = logger.read_id(logger.working_folder(one.folder) if one.unfinished else one.folder)
-        usual = written or logger.name_training(one.run, one.history["wall_time"].iloc[0])
-    known = [*logger.list_ids(usual), name_state(one)]  # earlier releases sent shipped runs under the last
-    return next((name for name in known if name in there), usual)
+        written = logger.read_id(logger.working_folder(record.folder) if record.unfinished else record.folder)
+        usual = written or logger.name_training(record.run, record.history["wall_time"].iloc[0])
+    candidates = [*logger.list_ids(usual), name_state(record)]  # earlier releases sent shipped runs under the last
+    return next((name for name in candidates if name in remote_runs), usual)
 
 
-def list_pending(sources: Sources, there: dict[str, Remote]) -> dict[str, Record]:
+def list_pending(sources: Sources, remote_runs: dict[str, RemoteRun]) -> dict[str, Record]:
     """Return the runs that a project lacks, or of which it has an earlier state, by W&B's id."""
-    begun = [one for one in sources.mirrored.values() if not one.unfinished or one.history["step"].any()]
-    named = {choose_id(one, there): one for one in begun}
-    return {name: one for name, one in named.items() if name not in there or not there[name].covers(one)}
+    begun = [record for record in sources.mirrored.values() if not record.unfinished or record.history["step"].any()]
+    named = {choose_id(record, remote_runs): record for record in begun}
+    return {
+        name: record
+        for name, record in named.items()
+        if name not in remote_runs or not remote_runs[name].covers(record)
+    }
 
 
 def upload(sources: Sources, to: dict[str, str]) -> None:
@@ -173,28 +180,29 @@ def upload(sources: Sources, to: dict[str, str]) -> None:
 
     Runs that were deleted there stay so, unless it has no other trainings of the scale.
     """
-    there = fetch_runs(sources, to)
-    pending = list_pending(sources, there)
-    is_empty = all(name.startswith(SUMMARY) for name in there)
+    remote_runs = fetch_runs(sources, to)
+    pending = list_pending(sources, remote_runs)
+    is_empty = all(name.startswith(SUMMARY) for name in remote_runs)
     again = "run the command again, which sends the rest"
     print(f"uploading to {to['entity']}/{to['project']}: {plural(len(pending), 'run')}", flush=True)
 
     def send(name: str) -> str | None:
-        one = pending[name]
+        record = pending[name]
         if is_empty:
             name = find_free_id(name, to)
-        elif name not in there and is_deleted(name, to):
+        elif name not in remote_runs and is_deleted(name, to):
             return None
         with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as draft:
             try:
-                replay(one, sources, id=name, dir=draft, mode="online", resume="allow" if name in there else None, **to)
+                resume = "allow" if name in remote_runs else None
+                replay(record, sources, id=name, dir=draft, mode="online", resume=resume, **to)
             except Exception as error:
-                raise DataError(f"W&B has not taken {one.run_id} ({one_line(error)}): {again}") from None
+                raise DataError(f"W&B has not taken {record.run_id} ({one_line(error)}): {again}") from None
         return name
 
     sent = write_all(send, pending)
     if deleted := len(pending) - len(sent):
         say(f"not sent again: {plural(deleted, 'run')} deleted in W&B")
-    there = fetch_runs(sources, to) if sent else there
-    if lost := [name for name in sent if name not in there or not there[name].has_ended]:
+    remote_runs = fetch_runs(sources, to) if sent else remote_runs
+    if lost := [name for name in sent if name not in remote_runs or not remote_runs[name].has_ended]:
         raise DataError(f"the upload lacks {plural(len(lost), 'run')}: {again}")

@@ -12,7 +12,7 @@ import os
 import platform
 
 # environment variables of glibc, each with its number for `mallopt` and our value
-OPTIONS = {"MALLOC_MMAP_MAX_": (-4, 0), "MALLOC_TRIM_THRESHOLD_": (-1, 2**31 - 1)}
+MALLOC_OPTIONS = {"MALLOC_MMAP_MAX_": (-4, 0), "MALLOC_TRIM_THRESHOLD_": (-1, 2**31 - 1)}
 YOUNG_OBJECTS = 50_000  # new objects after which Python looks for cycles; with its 700, it does so many times a step
 
 
@@ -26,7 +26,7 @@ def keep_freed_memory() -> None:
     collect_seldom()
     if (glibc := _load_glibc()) is None:
         return
-    for name, (number, value) in OPTIONS.items():
+    for name, (number, value) in MALLOC_OPTIONS.items():
         if name not in os.environ and "glibc.malloc" not in os.environ.get("GLIBC_TUNABLES", ""):
             glibc.mallopt(number, value)
             os.environ[name] = str(value)

@@ -173,7 +173,7 @@ class Checkpoint:
 def save_checkpoint(state: dict[str, Any], folder: Path, previous: Path | None = None) -> Path:
     """Write a checkpoint in place of all but the `previous` one. It gets its name once its content is on disk."""
     checkpoints.discard_checkpoints(folder, but=previous)
-    new = folder / checkpoints.UNNAMED
+    new = folder / checkpoints.TEMPORARY_NAME
     new.open("wb").close()  # raises a specific error if the file cannot be written; torch.save does not
     torch.save(state, new)
     integrity.flush(new)

@@ -34,11 +34,13 @@ def find_and_evaluate(name: str, results: Path, runtime: Mapping[str, Any]) -> d
 
 def _evaluate_packed(name: str, pack: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:
     with tempfile.TemporaryDirectory() as scratch:
-        (one,) = archive.read_as_trained(pack, Path(scratch), {name})
-        if one.unfinished:
-            raise DataError(f"{name} is shipped unfinished ({one.unfinished}): restore {pack} and train it to its end")
+        (packed_run,) = archive.read_as_trained(pack, Path(scratch), {name})
+        if packed_run.unfinished:
+            raise DataError(
+                f"{name} is shipped unfinished ({packed_run.unfinished}): restore {pack} and train it to its end"
+            )
         restore_runs(pack, Path(scratch))
-        return evaluate_run(one.folder, runtime)
+        return evaluate_run(packed_run.folder, runtime)
 
 
 def evaluate_run(folder: Path, runtime: Mapping[str, Any]) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from unlocked.planning._shipped import UNFINISHED
 from unlocked.store.checkpoints import CUT_SHORT
 from unlocked.store.weights import save_weights
 from unlocked.training.checkpoint import Checkpoint
-from unlocked.training.pause import GRACE, Overdue, Pause
+from unlocked.training.pause import GRACE_SECONDS, Overdue, Pause
 from unlocked.training.recorder import Recorder
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class _Loop:
 
     def _evaluate(self, spans: int) -> None:
         """Evaluate and record. An evaluation changes the state, so one that may be cut short follows a checkpoint."""
-        if self.pause.threatens_evaluation() and (not spans or self.checkpoint.age > GRACE):
+        if self.pause.threatens_evaluation() and (not spans or self.checkpoint.age > GRACE_SECONDS):
             self.checkpoint.save(self.span, self.done)
         with self.checkpoint.plugins.unchanged(), self.pause.limit_evaluation():
             measured = self.training.measure(spans)

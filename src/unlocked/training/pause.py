@@ -11,7 +11,7 @@ from unlocked.papers.base import evaluation_points
 from unlocked.papers.run import Run
 from unlocked.store.checkpoints import count_gradients, find_pause
 
-GRACE = 30.0  # seconds by which an evaluation may pass the deadline, and that its interruption may cost
+GRACE_SECONDS = 30.0  # seconds by which an evaluation may pass the deadline, and that its interruption may cost
 
 
 class Overdue(BaseException):
@@ -24,7 +24,7 @@ class Pause:
     def __init__(self, run: Run, deadline: float | None) -> None:
         self.deadline = deadline
         self.gradients = find_pause(run)
-        self._longest: float | None = None  # seconds of an evaluation in this process
+        self._longest_evaluation: float | None = None  # seconds of an evaluation in this process
         self._awaits_evaluation = self.gradients is not None and self.gradients in evaluation_points(
             count_gradients(run), run["evaluation.points"]
         )
@@ -40,11 +40,12 @@ class Pause:
         """Return whether the deadline may cut the next evaluation short, if that takes twice as long as any so far."""
         if self.deadline is None:
             return False
-        return self._longest is None or 2 * self._longest > max(self.deadline - time.time(), 0) + GRACE
+        seconds_left = max(self.deadline - time.time(), 0) + GRACE_SECONDS
+        return self._longest_evaluation is None or 2 * self._longest_evaluation > seconds_left
 
     @contextmanager
     def limit_evaluation(self) -> Iterator[None]:
-        """Raise `Overdue` in code that still runs `GRACE` after the deadline."""
+        """Raise `Overdue` in code that still runs `GRACE_SECONDS` after the deadline."""
         if self.deadline is None:
             yield
             return
@@ -54,11 +55,11 @@ class Pause:
 
         handler = signal.signal(signal.SIGALRM, interrupt)
         started = time.time()
-        seconds = min(max(self.deadline - started, 0) + GRACE, 1e8)  # macOS refuses longer timers
+        seconds = min(max(self.deadline - started, 0) + GRACE_SECONDS, 1e8)  # macOS refuses longer timers
         timer = signal.setitimer(signal.ITIMER_REAL, seconds)
         try:
             yield
-            self._longest = max(self._longest or 0.0, time.time() - started)
+            self._longest_evaluation = max(self._longest_evaluation or 0.0, time.time() - started)
         finally:
             signal.setitimer(signal.ITIMER_REAL, *timer)
             signal.signal(signal.SIGALRM, handler)

@@ -24,10 +24,10 @@ from unlocked.papers.run import Run
 from unlocked.plugin_code import is_library, list_instructions
 
 Saved = tuple[str, Any]  # the kind of a value, and its content as tensors and plain values
-_ATOMS = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype, torch.device)
+_ATOMIC_TYPES = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype, torch.device)
 _SEQUENCES = {kind.__name__: kind for kind in (list, tuple, deque)}
 _ABSENT = object()
-_LAST: list[tuple[PluginState, Saved, Saved]] = []  # the latest run's variables before and after it
+_LAST_RUN: list[tuple[PluginState, Saved, Saved]] = []  # the latest run's variables before and after it
 
 
 class PluginState:
@@ -56,7 +56,7 @@ class PluginState:
 
     @contextmanager
     def fresh(self) -> Iterator[None]:
-        """Start a run from its seed, and note what it changes. The user can look at that until the next run."""
+        """Reset and seed the plugins' state for a run. The run's changes stay visible until the next one starts."""
         if not self._entries:
             yield
             return
@@ -66,35 +66,35 @@ class PluginState:
         try:
             yield
         finally:
-            _LAST[:] = [(self, before, self._read())]
+            _LAST_RUN[:] = [(self, before, self._read())]
 
     def _read(self) -> Saved:
-        return _Walk(self._entries).save(tuple(entry.value for entry in self._entries))
+        return _Traversal(self._entries).save(tuple(entry.value for entry in self._entries))
 
     def _write(self, saved: Saved) -> None:
-        _Walk(self._entries, self._run.device).load(tuple(entry.value for entry in self._entries), saved)
+        _Traversal(self._entries, self._run.device).load(tuple(entry.value for entry in self._entries), saved)
 
 
 def rewind() -> None:
     """Undo what the latest run has done to its plugins' variables, unless the user has changed them since."""
-    while _LAST:
-        state, before, after = _LAST.pop()
+    while _LAST_RUN:
+        state, before, after = _LAST_RUN.pop()
         if _is_same(state._read(), after):
             state._write(before)
 
 
-def _is_same(one: Any, other: Any) -> bool:
-    if type(one) is not type(other):
+def _is_same(first: Any, second: Any) -> bool:
+    if type(first) is not type(second):
         return False
-    if isinstance(one, Tensor):
-        return bool(one.nan_to_num().equal(other.nan_to_num()))
-    if isinstance(one, (list, tuple)):
-        return len(one) == len(other) and all(map(_is_same, one, other))
-    return _is_same([*one.items()], [*other.items()]) if isinstance(one, dict) else repr(one) == repr(other)
+    if isinstance(first, Tensor):
+        return bool(first.nan_to_num().equal(second.nan_to_num()))
+    if isinstance(first, (list, tuple)):
+        return len(first) == len(second) and all(map(_is_same, first, second))
+    return _is_same([*first.items()], [*second.items()]) if isinstance(first, dict) else repr(first) == repr(second)
 
 
 def _is_atom(value: Any) -> bool:
-    return type(value) in _ATOMS or (type(value) is tuple and all(map(_is_atom, value)))
+    return type(value) in _ATOMIC_TYPES or (type(value) is tuple and all(map(_is_atom, value)))
 
 
 class _Globals:
@@ -104,8 +104,8 @@ class _Globals:
         self.__dict__ = function.__globals__
 
 
-class _Walk:
-    """One pass over all that some entries reach. An object that is reached twice is saved once."""
+class _Traversal:
+    """Saves or loads all objects that are reachable from registered entries. A shared object is saved once."""
 
     def __init__(self, entries: Sequence[Any], device: str = "cpu") -> None:
         self._files = [entry.file for entry in entries]
@@ -119,7 +119,9 @@ class _Walk:
 
     def _list_places(self, value: Any) -> dict[str, tuple[Any, str]]:
         """Return the variables of an object by a key, each as its owner and the name of the attribute."""
-        names: list[str] = [name for kind, own in _PARTS.items() if isinstance(value, kind) for name in own]
+        names: list[str] = [
+            name for kind, attributes in _INNER_ATTRIBUTES.items() if isinstance(value, kind) for name in attributes
+        ]
         if isinstance(value, FunctionType):
             return self._list_variables(value)
         module = value.__name__ if isinstance(value, ModuleType) else getattr(value, "__module__", "builtins")
@@ -214,7 +216,7 @@ class _Walk:
         return value
 
 
-_PARTS = {
+_INNER_ATTRIBUTES = {
     CellType: ("cell_contents",),
     MethodType: ("__self__", "__func__"),
     functools.partial: ("func", "args", "keywords"),

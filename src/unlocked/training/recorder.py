@@ -31,7 +31,7 @@ from unlocked.tracking.logger import Mirror
 if TYPE_CHECKING:
     from unlocked.vision.data import Dataset
 
-PEAK = Path("/proc/self/clear_refs")  # Linux: writing 5 sets the peak to the present resident memory
+CLEAR_REFS = Path("/proc/self/clear_refs")  # Linux: writing 5 sets the peak to the present resident memory
 NO_DATA = {"name": "none", "source": "drawn from the run's seed", "checksum": "none", "copies": ""}
 
 
@@ -60,11 +60,11 @@ class Stop:
 
 def to_rows(measured: Measurement, seconds: float) -> list[dict[str, Any]]:
     """Return the rows of the history for an evaluation that was made after so many seconds."""
-    at = {name: getattr(measured, name) for name in ("step", "epoch", "virtual_time")} | {"wall_time": seconds}
+    position = {name: getattr(measured, name) for name in ("step", "epoch", "virtual_time")} | {"wall_time": seconds}
     rows: list[dict[str, Any]] = []
     for metric, value in measured.metrics.items():
         values = [(-1, value)] if isinstance(value, (int, float)) else enumerate(value)
-        rows += [at | {"metric": metric, "index": index, "value": float(one)} for index, one in values]
+        rows += [position | {"metric": metric, "index": index, "value": float(number)} for index, number in values]
     return rows
 
 
@@ -102,7 +102,7 @@ class Recorder:
         self.started = time.perf_counter()
         self.resumed = 0
         self.total = run.estimate().gradients
-        forget_peak_memory(run.device)
+        reset_peak_memory(run.device)
         record.partial_folder(folder).mkdir(parents=True, exist_ok=True)
         items = tuple(items)
         self._mirror = Mirror(run, folder, items)
@@ -115,7 +115,7 @@ class Recorder:
 
     def begin_leg(self, gradients: int) -> None:
         """Note that this process takes up the run after so many gradients."""
-        self.gradients = self._first = gradients
+        self.gradients = self._leg_start = gradients
         self._cpu_started = time.process_time()
         self._from_small = bool(self.saved and self.saved.get("small"))
         self._legs = self.saved["provenance"]["legs"] if self.saved else []
@@ -124,7 +124,7 @@ class Recorder:
 
     def _describe_leg(self) -> dict[str, Any]:
         return {
-            "steps": [self._first, self.gradients],
+            "steps": [self._leg_start, self.gradients],
             **provenance.describe_process(),
             "device": provenance.name_device(self.run.device),
             "threads": self.run.runtime.threads,
@@ -198,13 +198,13 @@ class Recorder:
         self._mirror.close(exit_code, final)
 
 
-def forget_peak_memory(device: str) -> None:
+def reset_peak_memory(device: str) -> None:
     """Reset the measured peak memory, because a process can train several runs.
 
     The peak of resident memory can only be reset on Linux.
     """
     with contextlib.suppress(OSError):
-        PEAK.write_text("5")
+        CLEAR_REFS.write_text("5")
     if device.startswith("cuda") and torch.cuda.is_initialized():  # else there is no peak, and torch raises an error
         torch.cuda.reset_peak_memory_stats(device)
 

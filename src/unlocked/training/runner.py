@@ -32,7 +32,7 @@ from unlocked.store import checkpoints, images, integrity, provenance, record
 from unlocked.store.integrity import folder_of
 from unlocked.store.locks import try_lock
 from unlocked.store.migrations import resolve_record_folder
-from unlocked.tracking.logger import mode_of, share_wandb
+from unlocked.tracking.logger import choose_mode, share_wandb
 from unlocked.training import allocator, loop
 from unlocked.training.pause import has_passed
 from unlocked.training.plugin_state import PluginState, rewind
@@ -40,7 +40,7 @@ from unlocked.training.recorder import Recorder, Stop
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 
-SHARED: dict[tuple[tuple[str, Any], ...], Dataset | None] = {}  # data sets loaded before forking, by `data_key`
+PRELOADED_DATA: dict[tuple[tuple[str, Any], ...], Dataset | None] = {}  # data sets loaded before forking, by `data_key`
 
 
 def data_key(run: Run) -> tuple[tuple[str, Any], ...]:
@@ -48,25 +48,25 @@ def data_key(run: Run) -> tuple[tuple[str, Any], ...]:
     if (data := run.data_set) is None:
         return ()
     runtime = run.runtime
-    wanted = {field.name: getattr(data, field.name) for field in dataclasses.fields(Data)}
-    wanted |= {"size": data.shape["size"]}  # the network's input size; the stored images may be smaller
-    wanted |= {"root": runtime.data_root, "device": runtime.device, "verify": runtime.verify_data}
-    wanted |= {"threads": max(2, runtime.threads)}  # with two, one decodes while the other waits for a file
-    wanted |= {"legacy": data.description.legacy}
-    return tuple(wanted.items())
+    arguments = {field.name: getattr(data, field.name) for field in dataclasses.fields(Data)}
+    arguments |= {"size": data.shape["size"]}  # the network's input size; the stored images may be smaller
+    arguments |= {"root": runtime.data_root, "device": runtime.device, "verify": runtime.verify_data}
+    arguments |= {"threads": max(2, runtime.threads)}  # with two, one decodes while the other waits for a file
+    arguments |= {"legacy": data.description.legacy}
+    return tuple(arguments.items())
 
 
 def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset | None:
-    return SHARED[key] if key in SHARED else vision_data.load(**dict(key)) if key else None
+    return PRELOADED_DATA[key] if key in PRELOADED_DATA else vision_data.load(**dict(key)) if key else None
 
 
 def preload(run: Run) -> None:
     """Load what a run and similar ones need, so that forks of this process inherit it."""
     _ = pkgutil.resolve_name(run.trainer), revision.find_edits(), provenance.describe_process()
-    if mode_of(run.runtime) != "disabled":
+    if choose_mode(run.runtime) != "disabled":
         share_wandb()
-    if (key := data_key(run)) not in SHARED:
-        SHARED[key] = load_data(key)
+    if (key := data_key(run)) not in PRELOADED_DATA:
+        PRELOADED_DATA[key] = load_data(key)
 
 
 def prepare_torch(run: Run) -> None:
@@ -103,7 +103,7 @@ def explain_storage_errors(folder: Path) -> Iterator[None]:
         if (failure := storage_error(error, folder.parent)) is None:
             raise
         with suppress(OSError):  # incomplete; the previous checkpoint is intact, and the log needs the space
-            (record.partial_folder(folder) / checkpoints.UNNAMED).unlink(missing_ok=True)
+            (record.partial_folder(folder) / checkpoints.TEMPORARY_NAME).unlink(missing_ok=True)
         raise failure from error
 
 
@@ -221,5 +221,5 @@ def train_here(
     waiting.sort(key=lambda run: keys.index(data_key(run)))
     with Stop() as stop:
         stop.deadline = deadline
-        wanted = ((run, load(data_key(run)), items.get(run.id, ())) for run in waiting)
-        return [run.id for run, data, tags in wanted if train_one(run, results, data, tags, stop)]
+        jobs = ((run, load(data_key(run)), items.get(run.id, ())) for run in waiting)
+        return [run.id for run, data, tags in jobs if train_one(run, results, data, tags, stop)]

@@ -114,7 +114,7 @@ def build_all(
         with fresh_weights(seed, "auxiliaries", index):
             remaining = network.modules[index + 1 :]
             side = math.ceil(size / network.strides[index]) if network.strides else size
-            one = build(
+            auxiliary = build(
                 name,
                 channels=channels,
                 classes=classes,
@@ -125,7 +125,7 @@ def build_all(
                 init=network.init,
                 sides=(side, side),
             )
-        auxiliaries.append(one)
+        auxiliaries.append(auxiliary)
     with fresh_weights(seed, "classifier"):
         auxiliaries.append(classifier(network.channels[-1], classes, network.norm))
         if network.init != "default":

@@ -18,7 +18,7 @@ from unlocked.vision.networks import IN_BLOCKS, NETWORKS, STEMS, add_network, sc
 
 _Build = Callable[[int, float], Sequence[nn.Module]]
 _CHAINS: dict[str, _Build] = {}  # users' nets
-_TRIED_SIZE = 64  # pixels of the images by which their channels and strides are found
+_PROBE_SIZE = 64  # pixels of the images by which their channels and strides are found
 
 
 @dataclass(frozen=True)
@@ -79,12 +79,12 @@ def build(
     is_small = choose("stem", stem, STEMS) == "small"
     strides = [STEMS[stem]]  # of the stem, then of every unit
     with fresh_weights(seed, "blocks"):
-        first = _layer(channels, before, 1, norm) if is_small else _original_stem(channels, before, norm)
+        first = _build_conv_layer(channels, before, 1, norm) if is_small else _original_stem(channels, before, norm)
         for stage, planes in enumerate(RESNET_PLANES):
             for position in range(4 if plain else 2):
                 stride = 2 if stage > 0 and position == 0 else 1
                 after = scaled(planes, width)
-                unit = (_layer if plain else ResidualBlock)(before, after, stride, norm)
+                unit = (_build_conv_layer if plain else ResidualBlock)(before, after, stride, norm)
                 units.append((unit if units else nn.Sequential(first, unit), after))
                 strides.append(strides[-1] * stride)
                 before = after
@@ -129,12 +129,12 @@ def _build_chain(name: str, channels: int, width: float, norm: str, init: str) -
     unstride_narrow_(modules)
     if init != "default":
         draw_(modules, init)
-    features = torch.zeros(2, channels, _TRIED_SIZE, _TRIED_SIZE)
+    features = torch.zeros(2, channels, _PROBE_SIZE, _PROBE_SIZE)
     shapes = []
     for index, block in enumerate(modules):
         features = try_module("model", name, block, features)
         registry.require("model", name, getattr(features, "ndim", 0) == 4, f"block {index} must return (N, C, H, W)")
-        shapes.append((features.shape[1], max(1, _TRIED_SIZE // features.shape[2])))
+        shapes.append((features.shape[1], max(1, _PROBE_SIZE // features.shape[2])))
     all_channels, strides = zip(*shapes, strict=True)
     return Blocks(width, norm, modules, all_channels, init, strides)
 
@@ -144,7 +144,7 @@ def _original_stem(channels: int, after: int, norm: str) -> nn.Sequential:
     return nn.Sequential(convolution, normalisation(norm, after), nn.ReLU(), nn.MaxPool2d(3, 2, padding=1))
 
 
-def _layer(before: int, after: int, stride: int, norm: str) -> nn.Sequential:
+def _build_conv_layer(before: int, after: int, stride: int, norm: str) -> nn.Sequential:
     """Build a 3×3 convolution with normalisation and ReLU: the stem, or one layer of a ResNet-18 without skips."""
     convolution = nn.Conv2d(before, after, 3, stride, padding=1, bias=False)
     return nn.Sequential(convolution, normalisation(norm, after), nn.ReLU())
@@ -155,7 +155,9 @@ class ResidualBlock(nn.Module):
 
     def __init__(self, before: int, after: int, stride: int, norm: str) -> None:
         super().__init__()
-        self.body = nn.Sequential(*_layer(before, after, stride, norm), *_layer(after, after, 1, norm)[:2])
+        self.body = nn.Sequential(
+            *_build_conv_layer(before, after, stride, norm), *_build_conv_layer(after, after, 1, norm)[:2]
+        )
         changes = stride != 1 or before != after
         self.shortcut = Shortcut(before, after, stride, normalisation(norm, after)) if changes else nn.Sequential()
 

@@ -27,7 +27,7 @@ _Build = Callable[[int, int, int, float], nn.Module]
 MLP_UNITS = (64, 64)
 CONV_STAGES = ((16, 1), (32, 2), (64, 2))  # channels at width 1, and stride
 RESNET_PLANES = (64, 128, 256, 512)
-VECTOR = 16  # float32 values in the widest vector registers (AVX-512)
+SIMD_WIDTH = 16  # float32 values in the widest vector registers (AVX-512)
 
 
 @contextmanager
@@ -141,7 +141,7 @@ def unstride_narrow_(module: nn.Module) -> None:
     """Give a user's narrow, strided 1×1 convolutions the workaround of `Shortcut`, or the process may crash."""
     for layer in module.modules():
         is_pointwise = isinstance(layer, nn.Conv2d) and (layer.kernel_size, layer.padding) == ((1, 1), (0, 0))
-        if is_pointwise and layer.stride != (1, 1) and layer.in_channels // layer.groups < VECTOR:
+        if is_pointwise and layer.stride != (1, 1) and layer.in_channels // layer.groups < SIMD_WIDTH:
             layer.register_forward_pre_hook(lambda _, x, stride=layer.stride: functional.avg_pool2d(x[0], 1, stride))
             layer.stride = (1, 1)
 
@@ -153,7 +153,10 @@ def dense(*sizes: int, normalised: bool = False) -> nn.Sequential:
     """
     layers: list[nn.Module] = []
     for before, after in pairwise(sizes[:-1]):
-        layers += [nn.Linear(before, after, bias=not normalised), *[nn.BatchNorm1d(after)] * normalised, nn.ReLU()]
+        layers.append(nn.Linear(before, after, bias=not normalised))
+        if normalised:
+            layers.append(nn.BatchNorm1d(after))
+        layers.append(nn.ReLU())
     return nn.Sequential(*layers, nn.Linear(*sizes[-2:]))
 
 
@@ -199,7 +202,9 @@ def _resnet(
     net["relu"] = nn.ReLU(inplace=True)
     net["maxpool"] = nn.Identity() if small else nn.MaxPool2d(3, stride=2, padding=1)
     for stage, planes in enumerate(RESNET_PLANES):
-        net[f"layer{stage + 1}"] = _stage(block, inputs, scaled(planes, width), blocks[stage], stride=min(stage, 1) + 1)
+        net[f"layer{stage + 1}"] = _build_stage(
+            block, inputs, scaled(planes, width), blocks[stage], stride=min(stage, 1) + 1
+        )
         inputs = scaled(planes, width) * block.expansion
     net |= {"avgpool": nn.AdaptiveAvgPool2d(1), "flatten": nn.Flatten(), "fc": nn.Linear(inputs, classes)}
     for module in nn.Sequential(net).modules():
@@ -218,7 +223,7 @@ class Shortcut(nn.Sequential):
     """
 
     def __init__(self, inputs: int, outputs: int, stride: int, normalisation: nn.Module) -> None:
-        skipped = stride if inputs < VECTOR else 1
+        skipped = stride if inputs < SIMD_WIDTH else 1
         super().__init__(nn.Conv2d(inputs, outputs, 1, stride // skipped, bias=False), normalisation)
         self.skipped = skipped
 
@@ -228,7 +233,7 @@ class Shortcut(nn.Sequential):
         return super().forward(inputs)
 
 
-def _stage(block: type[nn.Module], inputs: int, planes: int, blocks: int, stride: int) -> nn.Sequential:
+def _build_stage(block: type[nn.Module], inputs: int, planes: int, blocks: int, stride: int) -> nn.Sequential:
     """Build a stage of `blocks` residual blocks. If the first one changes the shape, its shortcut is a convolution."""
     outputs = planes * block.expansion
     shortcut = None

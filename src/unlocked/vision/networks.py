@@ -23,7 +23,7 @@ class Cost(NamedTuple):
     activations: float  # floats kept for backward: outputs of convolution, normalisation, pooling and linear layers
 
 
-class Law(NamedTuple):
+class CostLaw(NamedTuple):
     """A network's costs at width 1. Each comment says what the value is multiplied by at another width.
 
     "Per pixel" means per pixel of the image. With ResNet's original stem it means per 4 × 4 pixels, because that
@@ -46,19 +46,19 @@ class Network(NamedTuple):
 
     title: str
     thinnest: int  # channels or units of the narrowest layer at width 1
-    law: Law
+    law: CostLaw
     blocks: int = 1
     largest_block: float = 1.0  # share of the parameters that are in the largest block
     family: str = ""  # title of the network of which it is a variant
 
 
-RESNET18 = Law(kernels=11.17e6, macs=542e3, maps=1200, last=512)
-RESNET18_PLAIN = Law(kernels=11.0e6, macs=536e3, maps=1100, last=512)
-RESNET50 = Law(kernels=23.5e6, macs=1.267e6, maps=6700, last=2048)
+RESNET18 = CostLaw(kernels=11.17e6, macs=542e3, maps=1200, last=512)
+RESNET18_PLAIN = CostLaw(kernels=11.0e6, macs=536e3, maps=1100, last=512)
+RESNET50 = CostLaw(kernels=23.5e6, macs=1.267e6, maps=6700, last=2048)
 
 NETWORKS = {
-    "mlp": Network("multilayer perceptron", 64, Law(first=64, dense=4096, units=128, last=64)),
-    "conv": Network("small convolutional net", 16, Law(kernels=23.4e3, macs=2450, maps=56, last=64)),
+    "mlp": Network("multilayer perceptron", 64, CostLaw(first=64, dense=4096, units=128, last=64)),
+    "conv": Network("small convolutional net", 16, CostLaw(kernels=23.4e3, macs=2450, maps=56, last=64)),
     "resnet18": Network("ResNet-18", 64, RESNET18),
     "resnet50": Network("ResNet-50", 64, RESNET50),
     "resnet18_8": Network("ResNet-18, 8 blocks", 64, RESNET18, 8, 0.42, "ResNet-18"),
@@ -70,43 +70,43 @@ IN_BLOCKS = tuple(name for name, network in NETWORKS.items() if network.blocks >
 # Costs by kind of auxiliary net and by network: the sum over all auxiliary nets, without the classifier.
 HEADS = {
     "cnn": {
-        "resnet18_8": Law(kernels=240e3, macs=15.4e3, maps=230, last=900, narrowest=1 / 8),
-        "resnet18_16": Law(kernels=159e3, macs=11.6e3, maps=230, last=960, narrowest=1 / 4),
-        "resnet18_2": Law(kernels=32e3, macs=1780, maps=21, last=130, narrowest=1 / 8),
+        "resnet18_8": CostLaw(kernels=240e3, macs=15.4e3, maps=230, last=900, narrowest=1 / 8),
+        "resnet18_16": CostLaw(kernels=159e3, macs=11.6e3, maps=230, last=960, narrowest=1 / 4),
+        "resnet18_2": CostLaw(kernels=32e3, macs=1780, maps=21, last=130, narrowest=1 / 8),
     },
     "mlp": {
-        "resnet18_8": Law(dense=20.5e6, units=27e3, last=7200),
-        "resnet18_16": Law(dense=14.7e6, units=36e3, last=7700),
-        "resnet18_2": Law(dense=2.62e6, units=3600, last=1000),
+        "resnet18_8": CostLaw(dense=20.5e6, units=27e3, last=7200),
+        "resnet18_16": CostLaw(dense=14.7e6, units=36e3, last=7700),
+        "resnet18_2": CostLaw(dense=2.62e6, units=3600, last=1000),
     },
     "linear": {
-        "resnet18_8": Law(maps=240, last=5600),
-        "resnet18_16": Law(maps=490, last=13.3e3),
-        "resnet18_2": Law(maps=33, last=512),
+        "resnet18_8": CostLaw(maps=240, last=5600),
+        "resnet18_16": CostLaw(maps=490, last=13.3e3),
+        "resnet18_2": CostLaw(maps=33, last=512),
     },
     "copy": {
-        "resnet18_8": Law(kernels=66.1e6, macs=1.87e6, maps=2300, last=3600),
-        "resnet18_16": Law(kernels=137e6, macs=3.98e6, maps=4400, last=7700),
-        "resnet18_2": Law(kernels=10.5e6, macs=262e3, maps=250, last=512),
+        "resnet18_8": CostLaw(kernels=66.1e6, macs=1.87e6, maps=2300, last=3600),
+        "resnet18_16": CostLaw(kernels=137e6, macs=3.98e6, maps=4400, last=7700),
+        "resnet18_2": CostLaw(kernels=10.5e6, macs=262e3, maps=250, last=512),
     },
     "predsim": {
-        "resnet18_8": Law(kernels=3.91e6, macs=258e3, maps=232, pooled=14e3),
-        "resnet18_16": Law(kernels=10.2e6, macs=553e3, maps=472, pooled=30e3),
-        "resnet18_2": Law(kernels=147e3, macs=36.9e3, maps=32, pooled=2048),
+        "resnet18_8": CostLaw(kernels=3.91e6, macs=258e3, maps=232, pooled=14e3),
+        "resnet18_16": CostLaw(kernels=10.2e6, macs=553e3, maps=472, pooled=30e3),
+        "resnet18_2": CostLaw(kernels=147e3, macs=36.9e3, maps=32, pooled=2048),
     },
 }
 # For the kinds that have a width of their own: the part of HEADS that is due to the layers which read the blocks'
 # outputs. Of the factors of the width in it, one is the net's.
 FIRST_LAYERS = {
     "cnn": {
-        "resnet18_8": Law(kernels=45e3, macs=7420),
-        "resnet18_16": Law(kernels=53e3, macs=7550),
-        "resnet18_2": Law(kernels=4100, macs=1020),
+        "resnet18_8": CostLaw(kernels=45e3, macs=7420),
+        "resnet18_16": CostLaw(kernels=53e3, macs=7550),
+        "resnet18_2": CostLaw(kernels=4100, macs=1020),
     },
     "mlp": {
-        "resnet18_8": Law(dense=5.77e6, units=5600),
-        "resnet18_16": Law(dense=6.82e6, units=13.3e3),
-        "resnet18_2": Law(dense=524e3, units=512),
+        "resnet18_8": CostLaw(dense=5.77e6, units=5600),
+        "resnet18_16": CostLaw(dense=6.82e6, units=13.3e3),
+        "resnet18_2": CostLaw(dense=524e3, units=512),
     },
 }
 STEMS = {"small": 1, "original": 4}  # their strides: of a 3×3 convolution, and of a 7×7 convolution with max pooling
@@ -115,8 +115,8 @@ VARIANTS = ("default", "as_released")  # of details; as_released: as in the rele
 
 def add_network(name: str, like: str, blocks: int) -> None:
     """Describe a user's network by the costs of a built-in one."""
-    known = NETWORKS[choose("costs_like", like, list_networks(in_blocks=blocks > 1))]
-    NETWORKS[name] = known._replace(title=name, blocks=blocks, family="")
+    template = NETWORKS[choose("costs_like", like, list_networks(in_blocks=blocks > 1))]
+    NETWORKS[name] = template._replace(title=name, blocks=blocks, family="")
     for costs in (*HEADS.values(), *FIRST_LAYERS.values()) if blocks > 1 else ():
         costs[name] = costs[like]
 
@@ -143,22 +143,22 @@ def cost(
     """
     law = NETWORKS[name].law if auxiliary is None else HEADS[auxiliary][name]
     pixels = size**2 / (stride or STEMS["small" if size <= SMALL_IMAGE else "original"]) ** 2
-    first = Law()
-    own = width
+    first = CostLaw()
+    hidden_width = width
     if auxiliary in FIRST_LAYERS and auxiliary_width is not None:
         first = FIRST_LAYERS[auxiliary][name]
-        own = auxiliary_width
-    own = max(own, law.narrowest)
+        hidden_width = auxiliary_width
+    hidden_width = max(hidden_width, law.narrowest)
 
     def squared(whole: float, of_first: float) -> float:
-        return ((whole - of_first) * own + of_first * width) * own
+        return ((whole - of_first) * hidden_width + of_first * width) * hidden_width
 
-    linear = squared(law.dense, first.dense) + (law.first * channels * size**2 + law.last * classes) * own
-    pooled = min(law.pooled, law.maps * pixels * own)
+    linear = squared(law.dense, first.dense) + (law.first * channels * size**2 + law.last * classes) * hidden_width
+    pooled = min(law.pooled, law.maps * pixels * hidden_width)
     linear += pooled * classes
     kernels = squared(law.kernels, first.kernels)
     macs = max(squared(law.macs, first.macs) * pixels, kernels)  # no map is smaller than one pixel
-    activations = (law.maps * pixels + law.units - first.units) * own + first.units * width + pooled
+    activations = (law.maps * pixels + law.units - first.units) * hidden_width + first.units * width + pooled
     if stride == STEMS["original"] and auxiliary is None:
         outputs = NETWORKS[name].thinnest * width * size**2 / 4
         macs += 7 * 7 * channels * outputs

@@ -48,9 +48,9 @@ class Predsim(nn.Module):
         Raises:
             SettingError: If the labels are neither.
         """
-        found = similarities(self.embedding(features))
-        wanted = similarities(_probabilities(labels, scores).to(found))
-        return (1 - SIMILARITY) * prediction + SIMILARITY * (found - wanted).square().mean()
+        actual = similarities(self.embedding(features))
+        expected = similarities(_to_probabilities(labels, scores).to(actual))
+        return (1 - SIMILARITY) * prediction + SIMILARITY * (actual - expected).square().mean()
 
 
 class Spread(nn.Module):
@@ -68,7 +68,7 @@ class Spread(nn.Module):
         if values.shape[1] == 1:
             return values.squeeze(1)
         centred = values - values.mean(1, keepdim=True)
-        return _root(centred.square().mean(1))  # several times faster than `std`
+        return _safe_sqrt(centred.square().mean(1))  # several times faster than `std`
 
 
 def for_maps(channels: int, sides: Sequence[int], classes: int) -> Predsim:
@@ -92,18 +92,18 @@ def similarities(vectors: Tensor) -> Tensor:
     """Return the cosines (N, N) between vectors (N, features) without their own means; 0 for a constant vector."""
     vectors = vectors.to(torch.promote_types(vectors.dtype, torch.float32))
     centred = vectors - vectors.mean(1, keepdim=True)
-    lengths = _root(centred.square().sum(1, keepdim=True))
+    lengths = _safe_sqrt(centred.square().sum(1, keepdim=True))
     units = centred / torch.where(lengths > 0, lengths, torch.inf)
     return units @ units.T
 
 
-def _root(squares: Tensor) -> Tensor:
+def _safe_sqrt(squares: Tensor) -> Tensor:
     """Return the square root, with the derivative 0 instead of infinity at 0."""
     is_zero = squares == 0
     return squares.masked_fill(is_zero, 1).sqrt().masked_fill(is_zero, 0)
 
 
-def _probabilities(labels: Any, scores: Tensor) -> Tensor:
+def _to_probabilities(labels: Any, scores: Tensor) -> Tensor:
     """Return labels as (N, classes). A label that is no class, such as one to be ignored, becomes a row of zeros."""
     if isinstance(labels, Tensor) and labels.shape == scores.shape:
         return labels

@@ -29,12 +29,12 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked.errors import MachineError, SettingError, choose
-from unlocked.gossip.compression import bits_of
+from unlocked.gossip.compression import parse_bits
 from unlocked.gossip.distributed import buffers, start
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
 from unlocked.gossip.distributed.edits import total_norm
-from unlocked.gossip.distributed.parameters import ModelVectors, as_real, layout_of, list_trained
+from unlocked.gossip.distributed.parameters import ModelVectors, as_real, hash_layout, list_trained
 from unlocked.gossip.distributed.steps import Steps, unwrap_model
 from unlocked.gossip.distributed.wire import interface_address, join_threads
 
@@ -127,36 +127,36 @@ class AsyncGossip:
         start.check_numbers(0, seed=seed)
         if wait not in (False, True):
             raise SettingError("wait", wait, "must be True or False: whether steps wait for averagings")
-        bits = bits_of(compression)
+        bits = parse_bits(compression)
         is_regular = choose("schedule", schedule, ("regular", "poisson")) == "regular"
         group = start.Group(process_group) if _guest is None else _guest
         if workers is not None and workers < group.size:
             raise SettingError("workers", workers, f"must be at least the {group.size} that start")
         self.rank = group.rank
-        self.timeout = start.seconds_of(timeout)
+        self.timeout = start.parse_timeout(timeout)
         self._every = every
         self._log = (log, log_every)
         self._model = model = unwrap_model(model, within)
         parameters = list_trained(model, optimizer)
         self._within = within
-        self._part = start.rank_within(parameters, process_group, within)
+        self._rank_within = start.rank_within(parameters, process_group, within)
         settings: dict[str, Any] = {"graph": start.serialise_graph(graph), "rate": rate, "momentum": momentum}
         settings |= {"strength": strength, "seed": seed}
         self._graph, constants = start.build_network(workers=workers or group.size, **settings)
-        more = {"workers": len(self._graph), "every": every, "compression": bits, "schedule": schedule}
-        group.agree(model, parameters, settings | more)
+        layout_settings = {"workers": len(self._graph), "every": every, "compression": bits, "schedule": schedule}
+        group.agree(model, parameters, settings | layout_settings)
         if within is not None:
             start.agree(model, parameters, settings, within)
-        if self._part:  # only the first rank of a worker gossips
+        if self._rank_within:  # only the first rank of a worker gossips
             self._graph, constants = start.build_network(workers=1, **settings)
         self._vectors = ModelVectors(parameters, constants)
-        self._vectors.layout = layout_of(parameters, model)
-        if outer is not None and not self._part:
+        self._vectors.layout = hash_layout(parameters, model)
+        if outer is not None and not self._rank_within:
             self._vectors.set_outer_optimizer(outer)
         self._changed = self._vectors.changed  # its lock guards the following attributes
         self._counts: dict[str, Any] = {"steps": 0, "timed": 0, "seconds": 0.0}  # timed gradients, their seconds
-        self._stepped: float | None = None  # time of the last step, or None if the next gradient is not to be timed
-        self._waited = 0.0  # seconds
+        self._last_step_time: float | None = None  # None if the next gradient is not to be timed
+        self._seconds_waited = 0.0  # seconds
         self._distance = math.nan  # consensus distance in the last mean
         self.is_closed = self._sharing = self._is_reading = False
         self._joining = _guest is not None  # if so, its weights go into no mean
@@ -204,7 +204,7 @@ class AsyncGossip:
         Raises:
             MachineError: if the mean of the others cannot be formed.
         """
-        guest = start.Guest(invitation, rank, start.seconds_of(options.get("timeout", 60.0)))
+        guest = start.Guest(invitation, rank, start.parse_timeout(options.get("timeout", 60.0)))
         gossip = cls(model, optimizer, **{**guest.settings, **options}, _guest=guest)
         try:
             gossip._reset_to(gossip._request_mean("ask", gossip.timeout)[1])
@@ -252,7 +252,7 @@ class AsyncGossip:
 
         def change() -> None:
             vectors.grow(parameters)
-            vectors.layout = layout_of(parameters, self._model)
+            vectors.layout = hash_layout(parameters, self._model)
 
         self._averaging.renew(change)
         if self._service is not None:
@@ -278,12 +278,12 @@ class AsyncGossip:
     def _publish_step(self) -> None:
         """Add the model's change to x, start the averagings that are due, and copy the current x to the model."""
         now = time.perf_counter()
-        if self._stepped is not None:  # the first gradient is not timed, because it often takes much longer
+        if self._last_step_time is not None:  # the first gradient is not timed, because it often takes much longer
             self._counts["timed"] += 1
-            self._counts["seconds"] += now - self._stepped
+            self._counts["seconds"] += now - self._last_step_time
             if math.isinf(self._vectors.unit):  # until the service sends the mean over all workers
                 self._vectors.unit = self._counts["seconds"]
-        self._stepped = now
+        self._last_step_time = now
         if self._averaging.must_wait():
             self._wait(lambda: not self._averaging.must_wait())
         if self._averaging.frozen:
@@ -295,7 +295,7 @@ class AsyncGossip:
         """Copy the current x to the model, on all ranks that train it together."""
         if self._within is not None:
             dist.broadcast(self._vectors.read, group=self._within, group_src=0)
-            if self._part:
+            if self._rank_within:
                 self._vectors.reset_to(self._vectors.read)
         self._vectors.copy_to_model()
 
@@ -304,7 +304,7 @@ class AsyncGossip:
         begun = time.perf_counter()
         with self._changed:
             self._changed.wait_for(lambda: condition() or self._averaging.down, seconds)
-            self._waited += time.perf_counter() - begun
+            self._seconds_waited += time.perf_counter() - begun
             return bool(condition())
 
     def average_(self, timeout: float | timedelta | None = None) -> int:
@@ -321,9 +321,9 @@ class AsyncGossip:
             MachineError: if the mean cannot be formed, or the others have formed it while this worker was out of
                 reach. The model is then unchanged, and can be saved or trained on.
         """
-        seconds = IDLE_TIMEOUTS * self.timeout if timeout is None else start.seconds_of(timeout)
+        seconds = IDLE_TIMEOUTS * self.timeout if timeout is None else start.parse_timeout(timeout)
         self._steps.check()
-        self._stepped = None
+        self._last_step_time = None
         self._averaging.freeze()
         self._steps.accept_change(is_final=True)
         self._vectors.flush()
@@ -344,11 +344,11 @@ class AsyncGossip:
                 self._sharing = False
                 self._changed.notify_all()
         if self._within is not None and not (workers := start.all_gather(workers, self._within)[0]):
-            raise MachineError(f"rank {self._part} of a worker has no mean: its first rank says why")
+            raise MachineError(f"rank {self._rank_within} of a worker has no mean: its first rank says why")
         self._vectors.refresh_model()  # without other workers, x may hold a step of `outer`
         if self._within is not None:
             self._copy_to_model()
-            start.equalise(self._model, self._vectors.parameters, self._within)
+            start.broadcast_untrained(self._model, self._vectors.parameters, self._within)
         return workers
 
     def _reset_to(self, mean: Result | None) -> None:
@@ -368,12 +368,14 @@ class AsyncGossip:
         Raises:
             MachineError: if the mean cannot be formed.
         """
-        if self._part:
-            raise SettingError("mean", f"rank {self._part} of a worker", "must be asked for by the worker's first rank")
+        if self._rank_within:
+            raise SettingError(
+                "mean", f"rank {self._rank_within} of a worker", "must be asked for by the worker's first rank"
+            )
         self._steps.check()
         self._is_reading = True
         try:
-            _, mean = self._request_mean("ask", start.seconds_of(self.timeout if timeout is None else timeout))
+            _, mean = self._request_mean("ask", start.parse_timeout(self.timeout if timeout is None else timeout))
             x = self._read_x() if mean is None else torch.from_numpy(mean.x)
         finally:
             with self._changed:
@@ -409,7 +411,7 @@ class AsyncGossip:
                 raise TimeoutError("an exchange has not ended in time")
         with vectors.locked():
             tensors = buffers.list_untrained(self._model, self._steps.watch.frozen)
-            return Sample(buffers.array_of(self._read_x()), vectors.layout, not self._joining, tensors)
+            return Sample(buffers.to_array(self._read_x()), vectors.layout, not self._joining, tensors)
 
     def _request_mean(self, word: str, seconds: float) -> tuple[int, Result | None]:
         """Request a mean by the message `word`. Return its number of workers and values, or (1, None) if alone."""
@@ -417,7 +419,7 @@ class AsyncGossip:
             return 1, None
         begun = time.perf_counter()
         verdict, mean = service.mean(word, seconds)
-        self._waited += time.perf_counter() - begun
+        self._seconds_waited += time.perf_counter() - begun
         if mean is None:
             raise MachineError(f"rank {self.rank} has no mean, and keeps its own weights: {verdict.failure}")
         service.notice(verdict, service.workers - {*verdict.ranks} - ({self.rank} if self._joining else set()))
@@ -448,7 +450,7 @@ class AsyncGossip:
                 "peers": dict(sorted(peers.items())),
                 "lost": {} if self._service is None else {**self._service.lost},
                 "failed": {**self._averaging.failed},
-                "seconds_waited": self._waited,
+                "seconds_waited": self._seconds_waited,
                 "gradient_seconds": self._vectors.unit,
                 "consensus_distance": self._distance,
                 "peer_distance": self._vectors.distance,

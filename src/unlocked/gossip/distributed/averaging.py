@@ -26,7 +26,7 @@ On one host, messages have five bytes: the type, and the number of a pair of vec
 - `ASK` requests an averaging.
 - `DONE` says that the neighbour has averaged.
 - `BUSY` asks to retry after a moment.
-- `NO` says that the neighbour takes no part at present. The worker tries another one after its next gradient.
+- `REFUSED` says that the neighbour takes no part at present. The worker tries another one after its next gradient.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ from unlocked.gossip.distributed.wire import (
     CONNECTION_ERRORS,
     PROOF_SECONDS,
     Channel,
-    admit,
+    accept_connections,
     handshake,
     hang_up,
     read,
@@ -72,10 +72,10 @@ BACKLOG = 2.0  # gradients whose averagings may be due before they are dropped, 
 ASK = b"a"
 DONE = b"d"
 BUSY = b"b"
-NO = b"n"
+REFUSED = b"n"
 ERAS = 2**16  # the number in an `ASK` is that of the pair plus ERAS times the sender's `Vectors.era`
-AGAIN_MILLISECONDS = 1  # delay before the retry after a `BUSY`
-_GIVE_WAY = 0.05  # seconds after an averaging until which steps may pause for the next; no neighbour holds them longer
+RETRY_MILLISECONDS = 1  # delay before the retry after a `BUSY`
+_GIVE_WAY_SECONDS = 0.05  # after an averaging, steps may pause so long for the next; no neighbour holds them longer
 MIN_RETRY_SECONDS = 0.05  # seconds between two tries to reach a neighbour, at first
 MAX_RETRY_SECONDS = 2.0  # the same, at most
 DIAL_SECONDS = 5.0  # limit of one try
@@ -115,7 +115,7 @@ class Link:
 
 
 @dataclass(frozen=True)
-class Asked:
+class Request:
     """A request of this worker to a neighbour on its host that has not been answered yet."""
 
     link: Link
@@ -172,14 +172,16 @@ class Averaging:
         self.listener: socket.socket | None = None
         self._weights = {peer: edge["weight"] for peer, edge in graph.adj[rank].items()}
         self.key = key
-        (self._memory, *self._where) = Memory.allocate(vectors.x, len(self._weights) + 1)
+        (self._memory, *self._memory_address) = Memory.allocate(vectors.x, len(self._weights) + 1)
         self._cuda = torch.cuda.Stream(vectors.x.device) if vectors.x.is_cuda else None
         self._paced = paced
         self._bits = bits
         self._seed = seed
         self._owed = 0  # averagings not yet left to a stream
         self._most_owed = int(BACKLOG * max(1.0, rate))
-        self._debts = count_evenly(rate / 2, rank % 2 / 2) if fixed_count else communications_owed(rate / 2, seed, rank)
+        self._due_counts = (
+            count_evenly(rate / 2, rank % 2 / 2) if fixed_count else communications_owed(rate / 2, seed, rank)
+        )
         self._draws = seeding.generator(seed, "partners", rank)
         self._partner = -1
         self._last_done = -math.inf  # when the last averaging that this worker started on its host ended
@@ -188,14 +190,14 @@ class Averaging:
         self._queue: list[int] = sorted(Counter(self._weights).elements(), key=lambda peer: (peer - rank) % len(graph))
         if len(self._queue) > 2:  # else a dense graph would mix like a ring
             seeding.generator(seed, "turns", rank).shuffle(self._queue)
-        self._spoilt: dict[int, int] = {}  # by lost neighbour: the pair of vectors to which it may still write
+        self._abandoned_pairs: dict[int, int] = {}  # by lost neighbour: the pair of vectors to which it may still write
         self.links: dict[int, Link] = {}
         self._ledgers: dict[int, Ledger] = {}
         self._places: dict[int, tuple[str, int]] = {}  # of the neighbours to connect to whenever there is no link
         self._dialling: set[int] = set()
         self._greeting = {peer: threading.Lock() for peer in self._weights}  # held during a handshake
-        self._waiting: Asked | None = None
-        self._put_off = 0  # number of neighbours whose requests have to wait
+        self._waiting: Request | None = None
+        self._deferred_requests = 0  # number of neighbours whose requests have to wait
         self._ended = self._renewing = self._advised = False
         self._stopped = threading.Event()
 
@@ -222,7 +224,9 @@ class Averaging:
     def connect(self, address: str) -> int:
         """Start listening for neighbours at an address and return the port."""
         self.listener = socket.create_server((address, 0), backlog=len(self._weights))
-        self.threads.append(start_thread(admit, self.listener, lambda sock: self._welcome(sock, server=True)))
+        self.threads.append(
+            start_thread(accept_connections, self.listener, lambda sock: self._welcome(sock, server=True))
+        )
         return int(self.listener.getsockname()[1])
 
     def locate(self, peer: int, place: tuple[str, int] | None) -> None:
@@ -232,9 +236,9 @@ class Averaging:
                 self._places.pop(peer, None)
             elif peer in self._weights and peer < self.rank:
                 self._places[peer] = place
-                self._reach(peer, 0.0)
+                self._start_dialling(peer, 0.0)
 
-    def _reach(self, peer: int, pause: float) -> None:
+    def _start_dialling(self, peer: int, pause: float) -> None:
         """Start a thread that connects to a neighbour after a pause, if there is none. The caller holds the lock."""
         if peer in self._places and peer not in self._dialling:
             self._dialling.add(peer)
@@ -253,15 +257,15 @@ class Averaging:
 
     def missing(self, peers: set[int], seconds: float) -> list[int]:
         """Wait up to `seconds` for neighbours among `peers` to connect. Return the missing ones (none after `stop`)."""
-        wanted = peers & self._weights.keys()
+        neighbours = peers & self._weights.keys()
         with self.changed:
-            self.changed.wait_for(lambda: self._ended or wanted <= self.links.keys(), seconds)
-            return [] if self._ended else sorted(wanted - self.links.keys())
+            self.changed.wait_for(lambda: self._ended or neighbours <= self.links.keys(), seconds)
+            return [] if self._ended else sorted(neighbours - self.links.keys())
 
     def _welcome(self, sock: socket.socket, server: bool) -> None:
         """Make the handshake with a neighbour and start a thread that serves it. Close unauthenticated connections."""
         with self.changed:
-            greeting = self._where, self.vectors.layout, self.timeout
+            greeting = self._memory_address, self.vectors.layout, self.timeout
         try:
             channel, (peer, where, layout, timeout) = handshake(sock, self.key, self.rank, *greeting, server=server)
             sock.settimeout(max(self.timeout, PROOF_SECONDS))
@@ -273,9 +277,9 @@ class Averaging:
                 self._evict(peer)
                 link, greeted = self._greet(channel, peer, where)
                 with self.changed:
-                    if self._ended or self._renewing or greeting[0] is not self._where:
+                    if self._ended or self._renewing or greeting[0] is not self._memory_address:
                         raise EOFError("the handshake is out of date")
-                    self._begin(link, greeted, min(timeout, self.timeout) / 4)
+                    self._open_link(link, greeted, min(timeout, self.timeout) / 4)
         except (*CONNECTION_ERRORS, ValueError, KeyError):
             sock.close()
 
@@ -288,7 +292,7 @@ class Averaging:
 
     def _greet(self, channel: Channel, peer: int, where: list[str]) -> tuple[Link, tuple[Ledger, int] | None]:
         """Agree on the way of the vectors. Between hosts, also return the ledger and the other end's answers in it."""
-        memory = Memory.opened(self.vectors.x, *where)
+        memory = Memory.map_peer(self.vectors.x, *where)
         channel.send("mapped", memory is not None)
         if channel.receive()[1] and memory is not None:
             return Link(peer, channel.sock, memory), None
@@ -306,7 +310,7 @@ class Averaging:
             answers = 0
         return Link(peer, channel.sock), (old, answers)
 
-    def _begin(self, link: Link, greeted: tuple[Ledger, int] | None, pulse: float) -> None:
+    def _open_link(self, link: Link, greeted: tuple[Ledger, int] | None, pulse: float) -> None:
         """Start to use a new connection. The caller must hold the lock."""
         link.sock.settimeout(self.timeout)
         if greeted is not None:
@@ -315,11 +319,11 @@ class Averaging:
                 ledger.reconcile(greeted[1])
             link.stream = (Offering if self.rank < link.peer else Answering)(self, link.peer, link.sock, ledger, pulse)
         self.links[link.peer] = link
-        self._spoilt.pop(link.peer, None)
+        self._abandoned_pairs.pop(link.peer, None)
         if self.failed.pop(link.peer, None):
             LOG.info("workers %d and %d average again", self.rank, link.peer)
         self.threads = [*filter(threading.Thread.is_alive, self.threads), start_thread(self._serve, link)]
-        self._next()
+        self._start_due_averagings()
         self.changed.notify_all()
 
     # Called by the training thread
@@ -327,7 +331,7 @@ class Averaging:
     def skip(self, gradients: int) -> None:
         """Skip the random draws of the gradients that were made before a checkpoint."""
         for _ in range(gradients):
-            next(self._debts)
+            next(self._due_counts)
 
     def after_step(self, step: Callable[[], Any]) -> Any:
         """Call `step`, which updates the vectors, and start the averagings that it makes due. Return its result."""
@@ -337,9 +341,9 @@ class Averaging:
             begun = time.thread_time()
             if not self._paced:
                 self._drop_backlog()
-            self._owed += next(self._debts)
-            self._next(fresh=True)
-            self._look()
+            self._owed += next(self._due_counts)
+            self._start_due_averagings(fresh=True)
+            self._announce_status()
             self.useful_cpu += time.thread_time() - begun
         return result
 
@@ -350,7 +354,7 @@ class Averaging:
         """
         with self.changed:
             if self._owed > self._most_owed and not self._paced:
-                left = self._last_done + _GIVE_WAY - time.monotonic()
+                left = self._last_done + _GIVE_WAY_SECONDS - time.monotonic()
                 self.changed.wait_for(lambda: self._owed <= self._most_owed or self.frozen, left)
 
     def _drop_backlog(self) -> None:
@@ -363,12 +367,12 @@ class Averaging:
             elif link.stream.due > self._most_owed:
                 link.delivery.dropped += link.stream.due - self._most_owed
                 link.stream.due = self._most_owed
-                self._advise(link)
+                self._advise_compression(link)
 
-    def _advise(self, link: Link) -> None:
+    def _advise_compression(self, link: Link) -> None:
         """Say once that compression would help, if a link to another host works but delivers little."""
-        telling = link.delivery.made > 2 and link.delivery.dropped > DROPS_FOR_WARNING and link.delivery.share < 0.5
-        if telling and self._bits is None and not self._advised:
+        is_slow = link.delivery.made > 2 and link.delivery.dropped > DROPS_FOR_WARNING and link.delivery.share < 0.5
+        if is_slow and self._bits is None and not self._advised:
             self._advised = True
             advice = "compression=8 or compression=4 sends fewer bytes"
             percent = 100 * link.delivery.share
@@ -387,7 +391,7 @@ class Averaging:
         """Stop taking part in averagings. Between hosts, those under way pause after their current chunks."""
         with self.changed:
             self.frozen = True
-            self._look()
+            self._announce_status()
 
     def settle(self) -> bool:
         """After `freeze`, wait until nothing is half applied. Return False if that does not happen in time."""
@@ -396,7 +400,7 @@ class Averaging:
             return self.changed.wait_for(lambda: not self._waiting, 2 * self.timeout)
 
     def hold(self) -> bool:
-        """Call `freeze` and `settle`."""
+        """Stop averaging, and wait until nothing is half applied. Return False if that does not happen in time."""
         self.freeze()
         return self.settle()
 
@@ -404,15 +408,15 @@ class Averaging:
         """Take part in averagings again after `hold`, or for the first time."""
         with self.changed:
             self.frozen = self._ended
-            self._next()
-            self._look()
+            self._start_due_averagings()
+            self._announce_status()
 
-    def _look(self) -> None:
+    def _announce_status(self) -> None:
         for stream in self._streams():
-            stream.look()
+            stream.announce_status()
 
     def forget(self) -> None:
-        """Take back nothing of the broken transfers so far, because x is about to be overwritten."""
+        """Drop the half-applied chunks of broken links without undoing them, because x is about to be overwritten."""
         with self.changed:
             for ledger in self._ledgers.values():
                 ledger.unconfirmed.clear()
@@ -426,7 +430,7 @@ class Averaging:
                 self._evict(peer)
             change()
             self._memory.close()
-            self._memory, *self._where = Memory.allocate(self.vectors.x, len(self._weights) + 1)
+            self._memory, *self._memory_address = Memory.allocate(self.vectors.x, len(self._weights) + 1)
             self._ledgers = {}
             self._renewing = False
 
@@ -498,13 +502,13 @@ class Averaging:
         self.seconds += seconds
         link.delivery.count()
 
-    def _next(self, fresh: bool = False) -> None:
+    def _start_due_averagings(self, fresh: bool = False) -> None:
         """Draw partners for the due averagings. The caller must hold the lock.
 
         Those with other hosts are left to their streams; on this host, one at a time is started. `fresh`: x is already
         mixed with x_tilde up to now.
         """
-        while self._owed > 0 and not (self._waiting or self._put_off or self.frozen):
+        while self._owed > 0 and not (self._waiting or self._deferred_requests or self.frozen):
             links = {peer: link for peer, link in self.links.items() if link.stream is None or link.stream.is_open}
             if not links:
                 self._owed = min(self._owed, self._most_owed)
@@ -517,8 +521,8 @@ class Averaging:
                 self._owed = self._owed - 1
                 self._partner = -1
                 continue
-            number = min({*range(len(self._weights) + 1)} - {*self._spoilt.values()})
-            self._waiting = Asked(link, number, self._memory.pair(number), time.monotonic())
+            number = min({*range(len(self._weights) + 1)} - {*self._abandoned_pairs.values()})
+            self._waiting = Request(link, number, self._memory.pair(number), time.monotonic())
             if self._cuda is not None:  # in a thread, because copying x from the GPU waits for the gradient
                 start_thread(self._ask, link)
             else:
@@ -526,9 +530,9 @@ class Averaging:
 
     def _ask(self, link: Link, fresh: bool = False) -> None:
         with self.cuda_stream_context(), self.changed:
-            if waiting := self._asked_of(link):  # not cancelled in the meantime
+            if waiting := self._get_request_to(link):  # not cancelled in the meantime
                 self.vectors.offer(waiting.pair[0], fresh)
-                self._say(link, ASK, waiting.number + ERAS * self.vectors.era)
+                self._send(link, ASK, waiting.number + ERAS * self.vectors.era)
 
     @contextlib.contextmanager
     def cuda_stream_context(self) -> Iterator[None]:
@@ -540,11 +544,11 @@ class Averaging:
         with torch.cuda.device(self.vectors.x.device), torch.cuda.stream(self._cuda):
             yield
 
-    def _asked_of(self, link: Link) -> Asked | None:
+    def _get_request_to(self, link: Link) -> Request | None:
         """Return this worker's unanswered request if it was sent to this neighbour, otherwise None."""
         return self._waiting if self._waiting is not None and self._waiting.link is link else None
 
-    def _say(self, link: Link, word: bytes, pair: int) -> None:
+    def _send(self, link: Link, word: bytes, pair: int) -> None:
         with contextlib.suppress(*CONNECTION_ERRORS):  # the thread that serves the neighbour handles a lost connection
             link.sock.sendall(word + pair.to_bytes(4, "little"))
 
@@ -560,7 +564,7 @@ class Averaging:
                 if link.stream is not None:
                     link.stream.serve()
                 while not self._ended:
-                    self._hear(link, poll)
+                    self._handle_message(link, poll)
         except CONNECTION_ERRORS as error:
             reason = str(error) if isinstance(error, TimeoutError) else ""
         except KeyError:
@@ -580,67 +584,68 @@ class Averaging:
             if link.stream is not None:
                 self.in_vain += link.stream.due > 0
                 self._owed += link.stream.due
-            elif waiting := self._asked_of(link):
+            elif waiting := self._get_request_to(link):
                 self._waiting = None
-                self._spoilt[link.peer] = waiting.number
+                self._abandoned_pairs[link.peer] = waiting.number
                 self.in_vain += 1
                 self.vectors.withdraw(waiting.pair[0])
-            self._reach(link.peer, MIN_RETRY_SECONDS)
-            self._next()
+            self._start_dialling(link.peer, MIN_RETRY_SECONDS)
+            self._start_due_averagings()
             self.changed.notify_all()
 
-    def _hear(self, link: Link, poll: select.poll) -> None:
+    def _handle_message(self, link: Link, poll: select.poll) -> None:
         """Wait a limited time for a message and handle it. Raise `TimeoutError` if an answer is overdue."""
         begun = time.thread_time()
-        said = poll.poll(AGAIN_MILLISECONDS if link.busy else 250 * self.timeout)  # a quarter of the timeout
+        has_message = poll.poll(RETRY_MILLISECONDS if link.busy else 250 * self.timeout)  # a quarter of the timeout
         woken = time.thread_time()
-        if said:
-            heard = read(link.sock, 5)
-            word = heard[:1]
-            pair = int.from_bytes(heard[1:], "little")
-            {ASK: self._on_request, DONE: self._on_done, BUSY: self._on_busy, NO: self._on_refusal}[word](link, pair)
-        if link.crossed is not None and self._asked_of(link) is None:
+        if has_message:
+            message = read(link.sock, 5)
+            word = message[:1]
+            pair = int.from_bytes(message[1:], "little")
+            handlers = {ASK: self._on_request, DONE: self._on_done, BUSY: self._on_busy, REFUSED: self._on_refusal}
+            handlers[word](link, pair)
+        if link.crossed is not None and self._get_request_to(link) is None:
             pair = link.crossed
             link.crossed = None
             self._on_request(link, pair)
         with self.changed:
             self.overhead_cpu += woken - begun
             self.useful_cpu += time.thread_time() - woken
-            if (waiting := self._asked_of(link)) and time.monotonic() > waiting.begun + self.timeout:
+            if (waiting := self._get_request_to(link)) and time.monotonic() > waiting.begun + self.timeout:
                 raise TimeoutError(f"no answer within {self.timeout:g} s")
-            if link.busy and not said:
+            if link.busy and not has_message:
                 link.busy = False
-                self._next()
+                self._start_due_averagings()
 
-    def _on_request(self, link: Link, asked: int) -> None:
+    def _on_request(self, link: Link, number: int) -> None:
         """Handle an `ASK`: answer it as soon as no other averaging is under way."""
-        era, pair = divmod(asked, ERAS)
+        era, pair = divmod(number, ERAS)
         with self.changed:
             if self._waiting is not None and max(self._waiting.link.peer, link.peer) < self.rank:
-                self._say(link, BUSY, pair)
+                self._send(link, BUSY, pair)
                 return
-            if self._asked_of(link):  # both have sent an `ASK`: the neighbour, of higher rank, will reply `BUSY`
-                link.crossed = asked
+            if self._get_request_to(link):  # both have sent an `ASK`: the neighbour, of higher rank, will reply `BUSY`
+                link.crossed = number
                 return
-            self._put_off += 1
+            self._deferred_requests += 1
             idle = self.changed.wait_for(lambda: not self._waiting, self.timeout / 4)
-            self._put_off -= 1
-            self._answer(link, pair, idle, part=not self.frozen and era == self.vectors.era)
+            self._deferred_requests -= 1
+            self._answer(link, pair, idle, takes_part=not self.frozen and era == self.vectors.era)
 
-    def _answer(self, link: Link, pair: int, idle: bool, part: bool) -> None:
-        """Average and reply `DONE`, or refuse: `BUSY` unless `idle`, `NO` without `part`. The caller holds the lock."""
-        if idle and part and link.theirs is not None:
+    def _answer(self, link: Link, pair: int, idle: bool, takes_part: bool) -> None:
+        """Average and reply `DONE` if possible, or else reply `BUSY` or `REFUSED`. The caller holds the lock."""
+        if idle and takes_part and link.theirs is not None:
             self.vectors.answer(*link.theirs.pair(pair))
-            self._say(link, DONE, pair)
+            self._send(link, DONE, pair)
             self._count_answered(link.peer)
         else:
-            self._say(link, BUSY if part else NO, pair)
-        self._next()
+            self._send(link, BUSY if takes_part else REFUSED, pair)
+        self._start_due_averagings()
         self.changed.notify_all()
 
     def _on_done(self, link: Link, _pair: int) -> None:
         """Handle a `DONE`: complete the averaging that this worker started."""
-        if (waiting := self._asked_of(link)) is None:
+        if (waiting := self._get_request_to(link)) is None:
             return
         with self.changed:
             self.vectors.average(*waiting.pair)
@@ -649,7 +654,7 @@ class Averaging:
             self._owed = max(0, self._owed - 1)
             self._waiting = None
             self._partner = -1
-            self._next()
+            self._start_due_averagings()
             self.changed.notify_all()
 
     def _on_busy(self, link: Link, _pair: int) -> None:
@@ -658,7 +663,7 @@ class Averaging:
         link.busy = True
 
     def _on_refusal(self, link: Link, _pair: int) -> None:
-        """Handle a `NO`: try another neighbour later. As this can take long, drop due averagings beyond the backlog."""
+        """Handle a `REFUSED`: try another neighbour later, and meanwhile drop averagings beyond the backlog."""
         with self.changed:
             if self._cancel_request(link):
                 self._partner = -1
@@ -667,7 +672,7 @@ class Averaging:
     def _cancel_request(self, link: Link) -> bool:
         """Cancel the request to this neighbour. Return whether there was one."""
         with self.changed:
-            if asked := self._asked_of(link) is not None:
+            if is_pending := self._get_request_to(link) is not None:
                 self._waiting = None
                 self.changed.notify_all()
-            return asked
+            return is_pending

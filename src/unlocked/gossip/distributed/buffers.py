@@ -1,7 +1,7 @@
 """The tensors of a model that are not trained: buffers and frozen parameters. They may be of any kind and size.
 
-Gossip leaves them alone. At the start and in a mean, workers compare descriptions of them (`means.compare`) and send
-only those that differ, so a large frozen model costs no traffic.
+Gossip leaves them alone. At the start and in a mean, workers compare descriptions of them and send only those
+that differ (`means.compare_tensors`), so a large frozen model costs no traffic.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def is_dense(tensor: Tensor) -> bool:
     return type(tensor) is Tensor and tensor.layout == torch.strided and not special
 
 
-def form_of(tensor: Tensor) -> str:
+def describe_shape(tensor: Tensor) -> str:
     """Return the dtype and shape of the part of a tensor that this process holds."""
     shard = local_shard(tensor)
     return f"{shard.dtype} {'nested' if shard.is_nested else [*shard.shape]}"
@@ -62,12 +62,12 @@ def describe(tensor: Tensor) -> Description:
     """Return a tensor's dtype and shape, a checksum of its values, and whether it can be sent."""
     shard = local_shard(tensor)
     checksum = 0
-    for part in _contents(shard):
+    for part in _list_dense_parts(shard):
         checksum = zlib.crc32(as_bytes(part).cpu().numpy().data, checksum)
-    return form_of(tensor), checksum, is_dense(shard)
+    return describe_shape(tensor), checksum, is_dense(shard)
 
 
-def _contents(tensor: Tensor) -> list[Tensor]:
+def _list_dense_parts(tensor: Tensor) -> list[Tensor]:
     """Return dense tensors that determine the values of any tensor; none if its values cannot be read."""
     if is_dense(tensor):
         return [tensor]
@@ -77,7 +77,7 @@ def _contents(tensor: Tensor) -> list[Tensor]:
         return [*tensor.unbind()]
     if type(tensor) is not Tensor:  # such as the quantised weights of other libraries
         names = tensor.__tensor_flatten__()[0] if hasattr(tensor, "__tensor_flatten__") else []
-        return [part for name in names for part in _contents(getattr(tensor, name))]
+        return [part for name in names for part in _list_dense_parts(getattr(tensor, name))]
     if tensor.is_quantized or tensor.is_mkldnn:
         return [tensor.dequantize() if tensor.is_quantized else tensor.to_dense()]
     listed = tensor.to_sparse().coalesce()
@@ -90,7 +90,7 @@ def as_bytes(tensor: Tensor) -> Tensor:
     return (flat if flat.stride() == (1,) else flat.clone(memory_format=torch.contiguous_format)).view(torch.uint8)
 
 
-def array_of(tensor: Tensor) -> np.ndarray:
+def to_array(tensor: Tensor) -> np.ndarray:
     """Return a flat copy of a dense tensor for a mean: numbers of at least 32 bits, or bytes if it has no mean."""
     shard = local_shard(tensor)
     if shard.is_complex():
@@ -101,8 +101,8 @@ def array_of(tensor: Tensor) -> np.ndarray:
     return shard.to("cpu", wide, copy=True, memory_format=torch.contiguous_format).reshape(-1).numpy()
 
 
-def value_of(array: np.ndarray, like: Tensor) -> Tensor:
-    """Undo `array_of`: return the values of an array in the shape of the tensor `like`."""
+def from_array(array: np.ndarray, like: Tensor) -> Tensor:
+    """Undo `to_array`: return the values of an array in the shape of the tensor `like`."""
     shard = local_shard(like)
     flat = torch.from_numpy(array)
     if shard.is_complex():

@@ -24,14 +24,14 @@ from unlocked.gossip.distributed.reduction import Reduction
 from unlocked.gossip.distributed.wire import (
     CONNECTION_ERRORS,
     Channel,
-    Stranger,
+    ProtocolError,
     handshake,
     limit_silence,
     start_thread,
 )
 
 SECONDS_BETWEEN_REPORTS = 0.1  # shortest interval between two reports of gradient times
-REFUSALS = 30  # tries to connect again after which the worker's rank is taken to belong to another process
+MAX_REFUSALS = 30  # tries to connect again after which the worker's rank is taken to belong to another process
 CLIENTS = weakref.WeakSet["Client"]()  # all clients of this process
 
 
@@ -53,14 +53,14 @@ class Result:
     others: list[tuple[Tensor, Tensor]]  # the buffers and frozen parameters that differed, each with its mean
 
 
-def warn_apart(rank: int, names: Collection[str]) -> None:
+def warn_of_unequal_tensors(rank: int, names: Collection[str]) -> None:
     """Warn of buffers and frozen parameters that cannot be made equal."""
     shown = ", ".join(sorted(names)[:5]) + (f" and {len(names) - 5} more" if len(names) > 5 else "")
     why = "a tensor of their module differs between workers in shape or type, or they are not dense"
     LOG.warning("rank %d: the workers keep different values of %s: %s", rank, shown, why)
 
 
-def welcome_on(channel: Channel, is_new: bool) -> tuple[dict[str, Any], list[Any]] | None:
+def request_welcome(channel: Channel, is_new: bool) -> tuple[dict[str, Any], list[Any]] | None:
     """Ask the service to join. Return its settings and the workers' addresses, or None if it refuses this rank."""
     with contextlib.suppress(*CONNECTION_ERRORS):
         channel.send("join", is_new)
@@ -87,7 +87,7 @@ class Client:
         self._averaging = averaging
         self._host = host
         self._sample = sample
-        self._asked = 0  # number of the last request for a mean
+        self._request_number = 0  # number of the last request for a mean
         self._reductions: dict[int, tuple[Reduction, threading.Thread]] = {}  # unfinished ones, by attempt
         self._results: dict[int, Result] = {}  # by attempt, until it is over
         self._result: Result | None = None  # the one that `verdict` names
@@ -126,9 +126,9 @@ class Client:
             if not averaging.changed.wait_for(lambda: self._connected or self.failure, averaging.timeout):
                 return Verdict("the gossip service is out of reach"), None
             self.verdict = None
-            self._asked = self._asked + 1
+            self._request_number = self._request_number + 1
             self._heard = time.monotonic()
-        self.say(word, self._asked, seconds, averaging.timeout)
+        self.say(word, self._request_number, seconds, averaging.timeout)
         try:
             while time.monotonic() < self._heard + 2 * averaging.timeout:
                 with averaging.changed:
@@ -140,7 +140,7 @@ class Client:
                 verdict = self.verdict
                 result = self._result
                 self._result = None
-                self._asked = self._asked + 1  # a later verdict is ignored
+                self._request_number = self._request_number + 1  # a later verdict is ignored
             if result is None:
                 self.say("withdraw")
         return verdict or Verdict(self.failure or "the gossip service does not answer"), result
@@ -148,11 +148,11 @@ class Client:
     def notice(self, verdict: Verdict, missing: set[int]) -> None:
         """Warn of workers that are newly `missing` from a mean, and once of each tensor that stays different."""
         if missing - self._missing:
-            known = dict(verdict.absent) | self.lost
-            why = ", ".join(f"{rank} ({known.get(rank, 'out of reach')})" for rank in sorted(missing))
+            reasons = dict(verdict.absent) | self.lost
+            why = ", ".join(f"{rank} ({reasons.get(rank, 'out of reach')})" for rank in sorted(missing))
             LOG.warning("rank %d has a mean without workers %s", self._averaging.rank, why)
         if apart := {*verdict.apart} - self._apart:
-            warn_apart(self._averaging.rank, apart)
+            warn_of_unequal_tensors(self._averaging.rank, apart)
         self._missing = missing
         self._apart = self._apart | apart
 
@@ -188,11 +188,11 @@ class Client:
     def _listen(self) -> None:
         reason = ""
         while not reason:
-            reason = self._hear_all()
+            reason = self._handle_messages()
             with self._averaging.changed:
                 self._connected = False
                 for attempt in [*self._reductions]:
-                    self._follow("over", attempt)
+                    self._follow_mean("over", attempt)
             self._channel.close()
             reason = reason or self._connect_again()
         if not self.closing.is_set():
@@ -201,13 +201,13 @@ class Client:
                 self._averaging.changed.notify_all()
             LOG.warning("rank %d gossips on, but average_ and mean will fail: %s", self._averaging.rank, reason)
 
-    def _hear_all(self) -> str:
+    def _handle_messages(self) -> str:
         """Handle messages until the connection ends. Return why the service cannot be used again, or ""."""
         try:
             while (message := self._channel.receive())[0] != "failed":
                 with self._averaging.changed:
                     self._heard = time.monotonic()
-                    self._hear(*message)
+                    self._handle_message(*message)
                     self._averaging.changed.notify_all()
         except CONNECTION_ERRORS:
             return ""
@@ -220,24 +220,24 @@ class Client:
         averaging = self._averaging
         pause = 0.0
         refusals = 0
-        while refusals < REFUSALS and not self.closing.wait(pause):
+        while refusals < MAX_REFUSALS and not self.closing.wait(pause):
             pause = min(max(0.1, 2 * pause), MAX_RETRY_SECONDS)
             try:
                 sock = socket.create_connection(self._address, timeout=DIAL_SECONDS)
                 channel, _ = handshake(sock, averaging.key, averaging.rank, server=False)
-            except (ConnectionRefusedError, Stranger):
+            except (ConnectionRefusedError, ProtocolError):
                 break
             except CONNECTION_ERRORS:
                 continue
             limit_silence(sock)
-            if (welcome := welcome_on(channel, is_new=False)) is not None:
-                return self._go_on(channel, welcome[1])
+            if (welcome := request_welcome(channel, is_new=False)) is not None:
+                return self._use_connection(channel, welcome[1])
             refusals += 1
-        if refusals == REFUSALS:
+        if refusals == MAX_REFUSALS:
             averaging.stop("another process has joined with its rank")
         return "the gossip service is lost"
 
-    def _go_on(self, channel: Channel, places: list[Any]) -> str:
+    def _use_connection(self, channel: Channel, places: list[Any]) -> str:
         """Use a new connection, unless this worker has ended meanwhile. `places`: of the connected workers."""
         with self._averaging.changed:
             if self.closing.is_set():
@@ -248,18 +248,18 @@ class Client:
             self._unanswered = False
             self.verdict = self.verdict or Verdict("its connection to the gossip service was broken")
             for rank, host, port in places:
-                self._track("joined", rank)
-                self._track("place", rank, host, port)
+                self._track_worker("joined", rank)
+                self._track_worker("place", rank, host, port)
             self._averaging.changed.notify_all()
         self.announce(self._port)
         return ""
 
-    def _hear(self, word: str, *values: Any) -> None:
+    def _handle_message(self, word: str, *values: Any) -> None:
         if word in ("show", "plan", "over"):
-            self._follow(word, *values)
+            self._follow_mean(word, *values)
         elif word in ("lost", "joined", "place"):
-            self._track(word, *values)
-        elif word == "mean" and values[0] == self._asked:
+            self._track_worker(word, *values)
+        elif word == "mean" and values[0] == self._request_number:
             self.verdict = Verdict(**values[1])
             self._result = self._results.get(self.verdict.attempt)
         elif word == "probe":
@@ -270,7 +270,7 @@ class Client:
             vectors.share = values[1]
             self._unanswered = False
 
-    def _track(self, word: str, rank: int, *values: Any) -> None:
+    def _track_worker(self, word: str, rank: int, *values: Any) -> None:
         """Note that a worker is lost, has joined, or has a new address."""
         if word == "joined":
             self.workers.add(rank)
@@ -281,7 +281,7 @@ class Client:
         else:
             self._averaging.locate(rank, (values[0], values[1]))
 
-    def _follow(self, word: str, attempt: int, plan: Any = None) -> None:
+    def _follow_mean(self, word: str, attempt: int, plan: Any = None) -> None:
         """Follow the service through the stages of a mean, which `means` describes."""
         if word == "show":
             reduction = Reduction(self._host, self._averaging.key, self._averaging.timeout)
@@ -303,10 +303,12 @@ class Client:
             if (plan := reduction.plans.get()) is None:
                 return
             tensors = [sample.tensors[name] for name in plan.names]
-            arrays = [*map(buffers.array_of, tensors)]
-            if [*map(buffers.form_of, tensors)] != [described[name][0] for name in plan.names]:
+            arrays = [*map(buffers.to_array, tensors)]
+            if [*map(buffers.describe_shape, tensors)] != [described[name][0] for name in plan.names]:
                 raise EOFError("a buffer has changed its size")
-            others = [(buffer, buffers.value_of(array, buffer)) for buffer, array in zip(tensors, arrays, strict=True)]
+            others = [
+                (buffer, buffers.from_array(array, buffer)) for buffer, array in zip(tensors, arrays, strict=True)
+            ]
             spread = reduction.run(plan, [sample.x, *arrays], counts)
             with self._averaging.changed:
                 if attempt in self._reductions and (plan.back or plan.following is None):
@@ -319,7 +321,7 @@ class Client:
             reduction.close()
 
 
-def leave_to_parent() -> None:
+def close_inherited_sockets() -> None:
     """Close the parent's connections in a forked process, such as a worker of a data loader.
 
     Otherwise they would stay open if this process outlives its parent, and other workers would not notice the loss.
@@ -332,4 +334,4 @@ def leave_to_parent() -> None:
             sock.close()
 
 
-os.register_at_fork(after_in_child=leave_to_parent)
+os.register_at_fork(after_in_child=close_inherited_sockets)

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
-_HABIT = 10  # steps in a row with a load, after which loads are the loop's way of editing; else no averaging would last
+_HABIT_STEPS = 10  # after so many steps in a row with a load, loads count as edits; else no averaging would last
 
 
 class Change(NamedTuple):
@@ -70,7 +70,7 @@ class Edits:
     def count_load(self, index: int, is_unchanged: bool) -> None:
         """Count a load of a parameter. `is_unchanged`: whether it still, or again, has the last step's values."""
         self._has_load = True
-        if self._streak < _HABIT:
+        if self._streak < _HABIT_STEPS:
             earlier = self.loads.get(index, 0)
             self.loads[index] = 1 if is_unchanged and earlier != 1 else 2
 

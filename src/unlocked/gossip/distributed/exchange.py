@@ -16,9 +16,9 @@ import secrets
 import torch
 from torch import Tensor
 
-HEAD = 64  # random bytes at the start, by which a peer checks that it has opened the right memory
+MARK_BYTES = 64  # random bytes at the start, by which a peer checks that it has opened the right memory
 CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
-ALIGNED = 64  # bytes; vectors start at multiples of it
+ALIGNMENT = 64  # bytes; vectors start at multiples of it
 
 
 class Memory:
@@ -31,7 +31,7 @@ class Memory:
         self.dtype = like.dtype
         self.length = like.numel()
         self.buffer = buffer
-        self.stride = stride_of(like)
+        self.stride = compute_stride(like)
         self.handle = -1
 
     def close(self) -> None:
@@ -47,18 +47,18 @@ class Memory:
         Returns the memory, the path at which peers can open it, and the random bytes at its start, in hexadecimal. Path
         and bytes are "" on systems that cannot share memory in this way.
         """
-        size = HEAD + 2 * pairs * stride_of(like)
-        if (handle := _nameless_file()) < 0:
+        size = MARK_BYTES + 2 * pairs * compute_stride(like)
+        if (handle := _create_memory_file()) < 0:
             return cls(like, mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)), "", ""
         os.ftruncate(handle, size)
         memory = cls(like, mmap.mmap(handle, size))
         memory.handle = handle
-        mark = secrets.token_bytes(HEAD)
-        memory.buffer[:HEAD] = mark
+        mark = secrets.token_bytes(MARK_BYTES)
+        memory.buffer[:MARK_BYTES] = mark
         return memory, f"/proc/{os.getpid()}/fd/{handle}", mark.hex()
 
     @classmethod
-    def opened(cls, like: Tensor, where: str, mark: str) -> Memory | None:
+    def map_peer(cls, like: Tensor, where: str, mark: str) -> Memory | None:
         """Map a peer's memory, given the path and random bytes from `allocate`. Return None on another host."""
         if not where.startswith("/proc/"):
             return None
@@ -72,18 +72,18 @@ class Memory:
             return None
         finally:
             os.close(handle)
-        return cls(like, buffer) if buffer[:HEAD].hex() == mark else None
+        return cls(like, buffer) if buffer[:MARK_BYTES].hex() == mark else None
 
     def pair(self, number: int) -> tuple[Tensor, Tensor]:
         """Return pair `number`: the vector that the owner sends and the one that it gets back, each (d,)."""
         sent, back = (
-            torch.frombuffer(self.buffer, dtype=self.dtype, count=self.length, offset=HEAD + place * self.stride)
+            torch.frombuffer(self.buffer, dtype=self.dtype, count=self.length, offset=MARK_BYTES + place * self.stride)
             for place in (2 * number, 2 * number + 1)
         )
         return sent, back
 
 
-def _nameless_file() -> int:
+def _create_memory_file() -> int:
     """Create a file in memory and return its descriptor, or -1 on systems that have no such files."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create("gossip")
@@ -91,6 +91,6 @@ def _nameless_file() -> int:
     return -1 if create is None else int(create(b"gossip", CLOSE_ON_EXEC))
 
 
-def stride_of(like: Tensor) -> int:
+def compute_stride(like: Tensor) -> int:
     """Return the distance in bytes between the starts of two consecutive vectors."""
-    return -(-like.numel() * like.element_size() // ALIGNED) * ALIGNED
+    return -(-like.numel() * like.element_size() // ALIGNMENT) * ALIGNMENT

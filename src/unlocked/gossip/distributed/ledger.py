@@ -23,7 +23,7 @@ MIN_CHUNK = 2**12  # entries of a chunk; compressed, it also has so many bytes
 MAX_CHUNK = 2**18  # entries of a chunk
 
 
-def spans_of(x: Tensor, bits: int | None) -> list[slice]:
+def split_into_chunks(x: Tensor, bits: int | None) -> list[slice]:
     """Return the chunks of a vector. They are the same on all links."""
     fewest = MIN_CHUNK * (2 if bits == 4 else 1)
     size = min(max(-(-len(x) // CHUNKS), fewest), MAX_CHUNK)
@@ -62,7 +62,7 @@ class Ledger:
         self.vectors = vectors
         self.token = token
         self.bits = bits
-        self.spans = spans_of(vectors.x, bits)
+        self.spans = split_into_chunks(vectors.x, bits)
         self.order = random.Random(seed).sample(range(len(self.spans)), len(self.spans))
         self.todo: deque[int] = deque()  # offering end: chunks of the current averaging that are still to be offered
         self.answers = 0  # that this end has applied
@@ -79,7 +79,7 @@ class Ledger:
             self._unknown.update(self.order)
         return self.bits is None or chunk in self._unknown
 
-    def doubt(self, chunk: int) -> None:
+    def forget_base(self, chunk: int) -> None:
         """Note that the answer for a chunk is lost, so that the two ends may have different bases for it."""
         self._unknown.add(chunk)
 
@@ -87,7 +87,9 @@ class Ledger:
         """Return the number of bytes of a chunk on the wire."""
         length = self.spans[chunk].stop - self.spans[chunk].start
         return (
-            length * self.vectors.x.element_size() if exact or not self.bits else compression.size_of(length, self.bits)
+            length * self.vectors.x.element_size()
+            if exact or not self.bits
+            else compression.count_bytes(length, self.bits)
         )
 
     def pack(self, chunk: int, exact: bool) -> np.ndarray:
@@ -98,14 +100,14 @@ class Ledger:
             return values.view(torch.uint8).numpy()
         return compression.encode(to_float_array(values) - self._base[span], self.bits)
 
-    def apply(self, chunk: int, exact: bool, own: np.ndarray, theirs: np.ndarray, answering: bool) -> float:
+    def apply(self, chunk: int, exact: bool, ours: np.ndarray, theirs: np.ndarray, answering: bool) -> float:
         """Average a chunk, given the bytes that both ends have packed. Return their squared distance."""
         span = self.spans[chunk]
         if exact or not self.bits:
-            sent, received = (torch.from_numpy(data).view(self.vectors.x.dtype) for data in (own, theirs))
+            sent, received = (torch.from_numpy(data).view(self.vectors.x.dtype) for data in (ours, theirs))
         else:
             length = span.stop - span.start
-            sent, received = (torch.from_numpy(compression.decode(data, length, self.bits)) for data in (own, theirs))
+            sent, received = (torch.from_numpy(compression.decode(data, length, self.bits)) for data in (ours, theirs))
         if self.bits:
             if exact:
                 self._base[span] = 0

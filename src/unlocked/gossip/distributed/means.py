@@ -21,8 +21,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 Description = tuple[str, int, bool]  # of a tensor: dtype and shape, checksum, whether it can be sent
-TRIES = 2  # failed attempts with the same workers, after which a mean is given up
-ATTEMPTS = itertools.count()
+MAX_ATTEMPTS = 2  # failed attempts with the same workers, after which a mean is given up
+ATTEMPT_NUMBERS = itertools.count()
 
 
 @dataclass(frozen=True)
@@ -57,7 +57,7 @@ class Verdict:
     apart: list[str] = field(default_factory=list)  # names of the tensors that stay different
 
 
-def compare(described: Sequence[Mapping[str, Description]]) -> tuple[list[str], list[str]]:
+def compare_tensors(described: Sequence[Mapping[str, Description]]) -> tuple[list[str], list[str]]:
     """Return the names of the tensors that differ between workers: those that can be made equal, and the others.
 
     If a tensor differs in shape, as a cache may, the other tensors of its module may belong to it and stay as well.
@@ -148,16 +148,18 @@ class Mean:
         if not self._askers:
             self._finish(Verdict("nobody waits for it"))
         elif self.attempt < 0 and self.sharing:
-            self._gather({*here} - self._askers.keys(), heard, stepped, now)
+            self._wait_for_requests({*here} - self._askers.keys(), heard, stepped, now)
         elif self.attempt < 0:
-            self._call({*here}, now)
+            self._start_attempt({*here}, now)
         elif not self._chain:
             if self._shown.keys() >= self._members or now > self._deadline:
                 self._plan()
         else:
-            self._watch(heard, now)
+            self._check_transfers(heard, now)
 
-    def _gather(self, missing: set[int], heard: Mapping[int, float], stepped: Mapping[int, float], now: float) -> None:
+    def _wait_for_requests(
+        self, missing: set[int], heard: Mapping[int, float], stepped: Mapping[int, float], now: float
+    ) -> None:
         alive = {rank for rank in missing if now - max(heard[rank], self._begun) <= self._timeout}
         idle = [rank for rank in alive if now - max(stepped.get(rank, -math.inf), self._begun) > self._patience]
         if idle:
@@ -166,15 +168,15 @@ class Mean:
         elif not alive:
             self._absent = dict.fromkeys(missing, f"no answer within {self._timeout:g} s")
             self.missed = heard.keys() - self._askers.keys()
-            self._call({*self._askers}, now)
+            self._start_attempt({*self._askers}, now)
         elif now - self._probed > self._timeout / 4:
             self._probed = now
             for rank in missing:
                 self._say(rank, "probe")
 
-    def _call(self, members: set[int], now: float) -> None:
+    def _start_attempt(self, members: set[int], now: float) -> None:
         self._end_attempt()
-        self.attempt = next(ATTEMPTS)
+        self.attempt = next(ATTEMPT_NUMBERS)
         self._members = members
         self._deadline = now + self._seconds
         self._shown = {}
@@ -201,14 +203,14 @@ class Mean:
         if not any(self._shown[rank].counts for rank in self._members):
             self._finish(Verdict("no worker's weights are finite"))
             return
-        wanted = [rank for rank in self._members if self._shown[rank].counts or rank in self._askers]
-        self._chain = sorted(wanted, key=lambda rank: (rank in self._askers, not self._shown[rank].counts, rank))
-        names, self._apart = compare([self._shown[rank].tensors for rank in self._chain])
+        participants = [rank for rank in self._members if self._shown[rank].counts or rank in self._askers]
+        self._chain = sorted(participants, key=lambda rank: (rank in self._askers, not self._shown[rank].counts, rank))
+        names, self._apart = compare_tensors([self._shown[rank].tensors for rank in self._chain])
         places = [*(self._shown[rank].place for rank in self._chain[1:]), None]
         for position, (rank, following) in enumerate(zip(self._chain, places, strict=True)):
             self._say(rank, "plan", self.attempt, Plan(position, following, self.sharing, names))
 
-    def _watch(self, heard: Mapping[int, float], now: float) -> None:
+    def _check_transfers(self, heard: Mapping[int, float], now: float) -> None:
         """Give the verdict if all have the result, or start again if the attempt has failed."""
         waiting = self._askers.keys() - self._done.keys()
         if not waiting:
@@ -217,8 +219,8 @@ class Mean:
             self._finish(Verdict("", self.attempt, ranks, distance, [*self._absent.items()], self._apart))
         elif self._broken or any(now - heard[rank] > self._timeout for rank in waiting):
             self._failures.append({*self._chain})
-            if self._failures.count({*self._chain}) < TRIES or not self._members >= {*self._chain}:
-                self._call(self._members, now)
+            if self._failures.count({*self._chain}) < MAX_ATTEMPTS or not self._members >= {*self._chain}:
+                self._start_attempt(self._members, now)
             else:
                 self._finish(Verdict(f"the transfers for the mean have failed ({self._broken or 'no progress'})"))
 

@@ -26,7 +26,7 @@ from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.edits import Change, Edits
-from unlocked.gossip.distributed.vectors import Vectors, copy
+from unlocked.gossip.distributed.vectors import Vectors, copy_x
 from unlocked.gossip.momentum import Constants, average_, descend_
 
 REPLACEMENT_FRACTION = 0.1  # of the parameters' norm; a larger change by hand replaces the weights
@@ -50,20 +50,20 @@ def as_real(p: Tensor) -> Tensor:
 
 
 def list_trained(
-    model: nn.Module, optimizer: torch.optim.Optimizer, kept: Collection[Tensor] = frozenset()
+    model: nn.Module, optimizer: torch.optim.Optimizer, averaged: Collection[Tensor] = frozenset()
 ) -> list[Tensor]:
     """Return the parameters to average: those of the model that need a gradient, then others of the optimiser.
 
-    Those in the set `kept` count even if they are frozen. Raises `SettingError` if the model or the optimiser is not
-    supported.
+    Those in the set `averaged` count even if they are frozen. Raises `SettingError` if the model or the optimiser is
+    not supported.
     """
     if not isinstance(model, nn.Module):
         raise SettingError("model", type(model).__name__, "must be a torch.nn.Module")
     if not hasattr(optimizer, "param_groups"):
         raise SettingError("optimizer", type(optimizer).__name__, "must be a torch.optim.Optimizer of the model")
-    names: dict[Tensor, str] = {p: name for name, p in model.named_parameters() if p.requires_grad or p in kept}
+    names: dict[Tensor, str] = {p: name for name, p in model.named_parameters() if p.requires_grad or p in averaged}
     for number, p in enumerate(list_optimised(optimizer)):
-        if p.requires_grad or p in kept:
+        if p.requires_grad or p in averaged:
             names.setdefault(p, f"parameter {number} of the optimiser")
     if not names:
         raise SettingError("model", "nothing to train", "must have a parameter that needs a gradient")
@@ -86,13 +86,13 @@ def list_optimised(optimizer: torch.optim.Optimizer) -> list[Tensor]:
     return [p for group in optimizer.param_groups for p in group["params"]]
 
 
-def list_frozen(model: nn.Module, known: Sequence[Tensor]) -> dict[str, Tensor]:
+def list_frozen(model: nn.Module, parameters: Sequence[Tensor]) -> dict[str, Tensor]:
     """Return the parameters of a model that are not averaged by gossip, by name."""
-    averaged = {*known}
+    averaged = {*parameters}
     return {name: p for name, p in model.named_parameters() if p not in averaged}
 
 
-def layout_of(parameters: Sequence[Tensor], model: nn.Module) -> str:
+def hash_layout(parameters: Sequence[Tensor], model: nn.Module) -> str:
     """Return a digest that is equal for two workers if the entries of their vectors mean the same."""
     numbers = {p: number for number, p in enumerate(model.parameters())}
     layout: list[Any] = [numbers.get(p) for p in parameters]
@@ -113,28 +113,28 @@ def copy_all(targets: Sequence[Tensor], values: Sequence[Tensor], alike: bool) -
         target.copy_(value)
 
 
-class Watch:
+class ParameterWatch:
     """Detects changes of the set of trained parameters in a model or its optimiser. A check takes microseconds."""
 
-    def __init__(self, model: nn.Module, optimizer: torch.optim.Optimizer, known: list[Tensor]) -> None:
+    def __init__(self, model: nn.Module, optimizer: torch.optim.Optimizer, parameters: list[Tensor]) -> None:
         self._model = model
         self._optimizer = optimizer
-        self.accept(known)
+        self.accept(parameters)
 
-    def accept(self, known: list[Tensor]) -> None:
+    def accept(self, parameters: list[Tensor]) -> None:
         """Record the current state, in which these parameters are averaged."""
-        self._known = known
-        self._kinds = [(p.dtype, p.device) for p in known]
+        self._averaged = parameters
+        self._kinds = [(p.dtype, p.device) for p in parameters]
         self._parts = [part for m in self._model.modules() for part in (m._parameters, m._modules)]
         self._all = [*self._model.parameters(), *list_optimised(self._optimizer)]
         self._seen = self._state()
-        self.frozen = list_frozen(self._model, known)  # for other threads: during a gradient, FSDP swaps the parameters
+        self.frozen = list_frozen(self._model, parameters)  # for other threads, as FSDP swaps them during a gradient
 
     def _state(self) -> list[Any]:
         """Return a list of objects that are identical (by `is`) as long as nothing has changed."""
         state: list[Any] = [value for part in self._parts for value in part.values()]
         state += [p.requires_grad for p in self._all]
-        state += [kind for p in self._known for kind in (p.dtype, p.get_device())]
+        state += [kind for p in self._averaged for kind in (p.dtype, p.get_device())]
         return state + list_optimised(self._optimizer)
 
     def find_new_parameters(self) -> list[Tensor] | None:
@@ -145,13 +145,13 @@ class Watch:
         state = self._state()
         if len(state) == len(self._seen) and all(map(is_, state, self._seen)):
             return None
-        if [(p.dtype, p.device) for p in self._known] != self._kinds:
+        if [(p.dtype, p.device) for p in self._averaged] != self._kinds:
             right = "must stay where AsyncGossip found them: move or convert a model before, not afterwards"
             raise SettingError("model", "its parameters", right)
-        known = {*self._known}
-        if not known.issuperset(parameters := list_trained(self._model, self._optimizer, known)):
+        averaged = {*self._averaged}
+        if not averaged.issuperset(parameters := list_trained(self._model, self._optimizer, averaged)):
             return parameters
-        self.accept(self._known)
+        self.accept(self._averaged)
         return None
 
 
@@ -161,7 +161,7 @@ class ModelVectors(Vectors):
     def __init__(self, parameters: list[Tensor], constants: Constants) -> None:
         super().__init__(self._lay_out(parameters), constants, "exact")
         self._bind()
-        self._shown = 0  # `moves` when the model last received x
+        self._moves_at_copy = 0  # `moves` when the model last received x
         self._eras = 0  # number of the latest era
         self._begun = -math.inf  # when it began
         self.outer: torch.optim.Optimizer | None = None
@@ -174,21 +174,21 @@ class ModelVectors(Vectors):
         self._places = list(zip([p.shape for p in values], strides, strict=True))
         widest = reduce(torch.promote_types, [p.dtype for p in values])
         start = max(values, key=Tensor.numel).new_empty(sum(p.numel() for p in values), dtype=widest)
-        self._alike = all((p.dtype, p.device) == (widest, start.device) for p in values)
+        self._is_uniform = all((p.dtype, p.device) == (widest, start.device) for p in values)
         self._narrow = [k for k, p in enumerate(values) if p.dtype != widest]
-        copy_all(self.pieces(start), values, self._alike)
+        copy_all(self.pieces(start), values, self._is_uniform)
         return start
 
     def _bind(self) -> None:
         """Start to follow the model, which has the values in `read`."""
         self.m = self.read  # saves memory: the optimiser has its own momentum buffer
-        self._own = self.pieces(self.x)
-        self._given = self.pieces(self.read)
-        self._starts = [0, *accumulate(piece.numel() for piece in self._own)]  # of the parameters in a vector
+        self._x_pieces = self.pieces(self.x)
+        self._read_pieces = self.pieces(self.read)
+        self._starts = [0, *accumulate(piece.numel() for piece in self._x_pieces)]  # of the parameters in a vector
         self._written = False  # whether the last `step` has already done the work of `copy_to_model`
-        self._mark = self._marks()
+        self._writes_at_step = self._count_writes()
         self.edits = Edits()
-        self._stepped = self._given  # the model's values after the last step
+        self._stepped = self._read_pieces  # the model's values after the last step
         self._deferred: list[Tensor] = []  # memory for them, if that step is not yet added to x
         self._norms: dict[int, Tensor] = {}  # of those that are not in that memory yet
         self.is_stepping = False  # whether the first of several optimisers has stepped, and the last has not
@@ -202,9 +202,9 @@ class ModelVectors(Vectors):
             self.read = self._lay_out(parameters)
             self.x = self.read.clone()
             self.x_tilde = self.read.clone() if self.constants.momentum else self.x
-            for vector, kept in zip((self.x, self.x_tilde), old, strict=True):
+            for vector, old_pieces in zip((self.x, self.x_tilde), old, strict=True):
                 for p, piece in zip(parameters, self.pieces(vector), strict=True):
-                    piece.copy_(kept.get(p, piece))
+                    piece.copy_(old_pieces.get(p, piece))
             self._bind()
 
     def pieces(self, vector: Tensor) -> list[Tensor]:
@@ -215,11 +215,11 @@ class ModelVectors(Vectors):
     def list_values(self) -> list[Tensor]:
         return [*map(as_real, self.parameters)]
 
-    def _gathered(self) -> list[Tensor]:
+    def _gather_values(self) -> list[Tensor]:
         """Return the model's values on the device of x."""
-        return self.list_values() if self._alike else [p.to(self.x.device) for p in self.list_values()]
+        return self.list_values() if self._is_uniform else [p.to(self.x.device) for p in self.list_values()]
 
-    def _marks(self) -> int:
+    def _count_writes(self) -> int:
         """Return a number that changes with every write to a parameter, except through `.data`."""
         return sum([p._version for p in self.parameters])
 
@@ -228,22 +228,24 @@ class ModelVectors(Vectors):
 
         Between two averagings, weights that were replaced and restored do not count as changed.
         """
-        if self._marks() == self._mark:
+        if self._count_writes() == self._writes_at_step:
             return False
         return not all(map(self._is_unchanged, range(len(self.parameters))))
 
     def has_moved(self) -> bool:
         """Return whether the model's values differ from those that it last received."""
-        return not all(torch.equal(old, new.to(old)) for old, new in zip(self._given, self.list_values(), strict=True))
+        return not all(
+            torch.equal(old, new.to(old)) for old, new in zip(self._read_pieces, self.list_values(), strict=True)
+        )
 
     def set_outer_optimizer(self, outer: Callable[[list[Tensor]], torch.optim.Optimizer]) -> None:
         """Use an outer optimiser, created by `outer`, to turn changes of the model into changes of x."""
         if not callable(outer):
             right = "must be a function that makes one: lambda x: torch.optim.SGD(x, lr=0.7)"
             raise SettingError("outer", type(outer).__name__, right)
-        self._lead = nn.Parameter(self.x.clone())
-        self._deferred = self.pieces(self._lead.data)  # unused between the outer optimiser's steps
-        self.outer = outer([self._lead])
+        self._outer_parameter = nn.Parameter(self.x.clone())
+        self._deferred = self.pieces(self._outer_parameter.data)  # unused between the outer optimiser's steps
+        self.outer = outer([self._outer_parameter])
 
     def defer_step(self) -> None:
         """Continue after an optimiser step that is not yet added to x."""
@@ -252,18 +254,18 @@ class ModelVectors(Vectors):
             self._remember()
 
     def _remember(self) -> None:
-        """Note the model's values for `_recall`."""
+        """Remember the model's values after a step, so that later edits can be detected."""
         if self.outer is None:  # cheaper than a copy, and enough where edits and steps go the same way
             self._norms = dict(enumerate(torch._foreach_norm(self.list_values())))
         else:
-            copy_all(self._deferred, self.list_values(), self._alike)
+            copy_all(self._deferred, self.list_values(), self._is_uniform)
 
     def _recall(self, index: int) -> Tensor:
         """Return a parameter's values after the last step or, if it has changed without a copy, those in `read`."""
         if index in self._norms:
             value = as_real(self.parameters[index])
             if not torch.equal(self._norms[index], torch._foreach_norm([value])[0]):
-                return self._given[index]
+                return self._read_pieces[index]
             self._deferred[:] = self._deferred or self.pieces(torch.empty_like(self.read))
             self._deferred[index].copy_(value)
             del self._norms[index]
@@ -272,68 +274,68 @@ class ModelVectors(Vectors):
     def _end_step(self, values: list[Tensor]) -> None:
         self._stepped = values
         self._norms = {}
-        self._mark = self._marks()
+        self._writes_at_step = self._count_writes()
         self.is_stepping = False
         self.edits.end_step()
 
     def step(self) -> None:
         """Add the model's change to x and x_tilde, then copy the new x to `read`. `copy_to_model` has to follow."""
         with self.locked():
-            self._follow()
-            self._shown = self.moves
+            self._add_model_change()
+            self._moves_at_copy = self.moves
 
     def flush(self) -> None:
         """Add deferred steps to x, without changing the model. Without any, the outer optimiser makes no step."""
         with self.locked():
             self.mix()
-            if self.outer is None or self.is_stepping or self._stepped is not self._given:
+            if self.outer is None or self.is_stepping or self._stepped is not self._read_pieces:
                 self.apply_model_delta()
 
     def apply_model_delta(self) -> None:
         """Add the model's change to x and x_tilde between two steps, without changing the model."""
         with self.locked():
-            alone = self._alone()
+            alone = self._only_model_changed()
             self.accept(self.find_change())
-            self._follow(fresh=True)
-            copy_all(self._given, self.list_values(), self._alike)
-            self._shown = self.moves if alone else -1
-            self._end_step(self._given)
+            self._add_model_change(fresh=True)
+            copy_all(self._read_pieces, self.list_values(), self._is_uniform)
+            self._moves_at_copy = self.moves if alone else -1
+            self._end_step(self._read_pieces)
 
-    def _alone(self) -> bool:
+    def _only_model_changed(self) -> bool:
         """Return whether x and the model differ only by the model's change since it last received x.
 
         This is the case without momentum and outer optimiser, as long as there was no averaging.
         """
         rounded = self._narrow and self.moves
-        return self._shown == self.moves and not (self.constants.momentum or rounded) and self.outer is None
+        return self._moves_at_copy == self.moves and not (self.constants.momentum or rounded) and self.outer is None
 
-    def _follow(self, fresh: bool = False) -> None:
+    def _add_model_change(self, fresh: bool = False) -> None:
         """Add the model's change to x and x_tilde, and copy the new x to `read`. Unless `fresh`, mix them first."""
-        if self._alone():  # copying keeps the result bit-identical to training without gossip
-            copy_all(self._own, self.list_values(), self._alike)
-            self.mix(copy, self.read, fresh=fresh)
-        elif not fresh and self.outer is None and (flats := self._flats()):
+        if self._only_model_changed():  # copying keeps the result bit-identical to training without gossip
+            copy_all(self._x_pieces, self.list_values(), self._is_uniform)
+            self.mix(copy_x, self.read, fresh=fresh)
+        elif not fresh and self.outer is None and (flats := self._list_flat_parameters()):
             self.mix(partial(self._exchange, flats), self.read)
             self._written = True
         else:
-            torch._foreach_sub_(self._given, self._gathered())
+            torch._foreach_sub_(self._read_pieces, self._gather_values())
             if self.outer is not None:
                 if not fresh:
                     self.mix()
                 fresh = True
-                self._lead.data.copy_(self.x)
-                self._lead.grad = self.read
+                self._outer_parameter.data.copy_(self.x)
+                self._outer_parameter.grad = self.read
                 self.outer.step()
-                torch.sub(self.x, self._lead.data, out=self.read)
+                torch.sub(self.x, self._outer_parameter.data, out=self.read)
             self.mix(self._descend, self.read, fresh=fresh)
 
     def _descend(self, x: Tensor, x_tilde: Tensor, read: Tensor) -> None:
         descend_(x, x_tilde, read, self.constants)
         read.copy_(x)
 
-    def _flats(self) -> list[Tensor]:
+    def _list_flat_parameters(self) -> list[Tensor]:
         """Return the memory of each parameter as a vector if `_exchange` can use them and is worth it, otherwise []."""
-        if not (self._alike and self.x.device.type == "cpu" and len(self.x) > FUSED_LENGTH):
+        if not (self._is_uniform and self.x.device.type == "cpu" and len(self.x) > FUSED_LENGTH):
             return []
         values = self.list_values()
         memory = sorted((value.data_ptr(), value.nbytes) for value in values)
@@ -355,7 +357,7 @@ class ModelVectors(Vectors):
 
     def advance(self, ahead: Tensor) -> None:
         """Add a change that `preview` returned to the model, which has received x. The next `step` adds it to x."""
-        copy_all(self.list_values(), self.pieces(self.read + ahead.to(self.x)), self._alike)
+        copy_all(self.list_values(), self.pieces(self.read + ahead.to(self.x)), self._is_uniform)
         if ahead.any():
             self.defer_step()
 
@@ -376,12 +378,12 @@ class ModelVectors(Vectors):
         edits = self.edits
         if self.is_stepping:
             return False
-        is_written = self._marks() != self._mark
+        is_written = self._count_writes() != self._writes_at_step
         if self.outer is not None and not is_written:  # a sample, because writes through `.data` leave no mark
             old, new = self._stepped[-1], as_real(self.parameters[-1])
             if old.dim() > 1:
                 old, new = old[:1], new[:1]
-            is_written = not torch.equal(old, new if self._alike else new.to(old))
+            is_written = not torch.equal(old, new if self._is_uniform else new.to(old))
         if edits.loads:
             return True
         edits.is_edited |= is_written
@@ -393,11 +395,11 @@ class ModelVectors(Vectors):
             return Change()
         with self.locked():
             before = [*map(self._recall, range(len(self.parameters)))]
-            return self.edits.classify(before, self._gathered(), REPLACEMENT_FRACTION, is_final)
+            return self.edits.classify(before, self._gather_values(), REPLACEMENT_FRACTION, is_final)
 
     def _apply(self, change: Change, vectors: Iterable[Tensor]) -> None:
         """Make a change of the model in vectors like x; `read` comes last. Without `outer`, edits go with the step."""
-        values = self._gathered()
+        values = self._gather_values()
         for pieces in map(self.pieces, dict.fromkeys(vectors)):  # without momentum, x_tilde is x
             for k in change.loaded:
                 pieces[k].copy_(values[k])
@@ -420,9 +422,9 @@ class ModelVectors(Vectors):
             if self.outer is not None:
                 self.reset_outer(change, self.outer.state)
             if len(change.loaded) == len(self.parameters):
-                self._stepped = self._given
+                self._stepped = self._read_pieces
                 self._norms = {}
-            elif self._stepped is not self._given:
+            elif self._stepped is not self._read_pieces:
                 self._remember()
             if change.loaded:
                 self.replaced += 1
@@ -431,17 +433,17 @@ class ModelVectors(Vectors):
                 self._begun = time.monotonic()
             self.edits.is_edited |= bool(change.edited or change.loaded) and not self.edits.loads
             self.edits.loads = {}
-            self._mark = self._marks()
+            self._writes_at_step = self._count_writes()
 
     def preview(self, change: Change, *copies: Tensor) -> Tensor:
         """Bring copies of x and x_tilde up to date with the model. Return the steps that are left for `outer`."""
         delta = self.read.clone()
         self._apply(change, (*copies, delta))
-        torch._foreach_sub_(self.pieces(delta), self._gathered())
+        torch._foreach_sub_(self.pieces(delta), self._gather_values())
         delta.neg_()
         for vector in dict.fromkeys(copies):
-            if self._alone():
-                copy_all(self.pieces(vector), self.list_values(), self._alike)
+            if self._only_model_changed():
+                copy_all(self.pieces(vector), self.list_values(), self._is_uniform)
             elif self.outer is None:
                 vector.add_(delta)
         return delta
@@ -455,28 +457,28 @@ class ModelVectors(Vectors):
         """Copy `read`, the x of the last step, to the model."""
         if not self._written:
             self._write_model()
-        self._end_step(self._given)
+        self._end_step(self._read_pieces)
         self._written = False
 
     def _write_model(self) -> None:
         values = self.list_values()
-        copy_all(values, self._given, self._alike)
+        copy_all(values, self._read_pieces, self._is_uniform)
         for k in self._narrow:
-            self._given[k].copy_(values[k])
+            self._read_pieces[k].copy_(values[k])
 
     def refresh_model(self) -> None:
         """Copy x to the model if averagings have moved it, unless the model holds anything that x does not have yet."""
         with self.locked():
-            is_ahead = self.is_stepping or self._stepped is not self._given or self.edits.loads
-            if self._shown == self.moves or is_ahead or self.has_moved():
+            is_ahead = self.is_stepping or self._stepped is not self._read_pieces or self.edits.loads
+            if self._moves_at_copy == self.moves or is_ahead or self.has_moved():
                 return
-            writes = self._marks() - self._mark
+            writes = self._count_writes() - self._writes_at_step
             self.read.copy_(self.x)
             self._write_model()
-            self._mark = self._marks() - writes
-            self._shown = self.moves
+            self._writes_at_step = self._count_writes() - writes
+            self._moves_at_copy = self.moves
 
-    def _pull(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:
+    def _average_part(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:
         """Average a part, unless it is not finite: then both workers skip it, so that nan does not spread."""
         difference = sent - received
         norm = float(torch.linalg.vector_norm(difference, dtype=torch.promote_types(x.dtype, torch.float32)))

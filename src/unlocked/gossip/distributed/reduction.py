@@ -20,7 +20,7 @@ import numpy as np
 from unlocked.gossip.distributed.means import Plan
 from unlocked.gossip.distributed.wire import (
     CONNECTION_ERRORS,
-    admit,
+    accept_connections,
     handshake,
     hang_up,
     read,
@@ -32,23 +32,23 @@ from unlocked.gossip.distributed.wire import (
 COUNT = struct.Struct("<I")  # before a chunk: workers in its mean
 SPREAD = struct.Struct("<d")  # after all chunks
 CHUNKS = 256  # of a vector, unless they would have fewer entries than SMALLEST or more than LARGEST
-SMALLEST = 2**11
-LARGEST = 2**17
+MIN_CHUNK = 2**11
+MAX_CHUNK = 2**17
 
 
-def merge_(mean: np.ndarray, count: int, own: np.ndarray) -> tuple[int, float]:
+def merge_(mean: np.ndarray, count: int, values: np.ndarray) -> tuple[int, float]:
     """Add a worker's values to a mean over `count` workers, in place, unless they are not finite.
 
     Returns the new count, and by how much the sum of squared distances from the mean has grown. Welford's method is
     accurate even if the values are nearly equal. Bytes have no mean: those of the first worker stay.
     """
-    if not np.isfinite(own).all() or (count and own.dtype == np.uint8):
+    if not np.isfinite(values).all() or (count and values.dtype == np.uint8):
         return count, 0.0
     if not count:
-        mean[:] = own
+        mean[:] = values
         return 1, 0.0
     with np.errstate(over="ignore"):
-        difference = own - mean
+        difference = values - mean
         mean += difference / (count + 1)
         return count + 1, float(np.square(difference).sum(dtype=np.float64)) * count / (count + 1)
 
@@ -97,7 +97,7 @@ class Reduction:
         else:
             after = self._connect(plan)
             before = self._accept(plan)
-        size = min(max(len(arrays[0]) // CHUNKS, SMALLEST), LARGEST)
+        size = min(max(len(arrays[0]) // CHUNKS, MIN_CHUNK), MAX_CHUNK)
         chunks = [array[start : start + size] for array in arrays for start in range(0, len(array), size)]
         returned: Future[None] = Future()
         if plan.back and after is not None:
@@ -116,23 +116,23 @@ class Reduction:
         return spread
 
     def _pass_on(
-        self, own: np.ndarray, counts: bool, before: socket.socket | None, after: socket.socket | None, back: bool
+        self, values: np.ndarray, counts: bool, before: socket.socket | None, after: socket.socket | None, back: bool
     ) -> float:
         """Receive a chunk of the running mean, add the own one, and send it on. Return the growth of the spread."""
-        mean = own.copy()
+        mean = values.copy()
         count = 0
         grown = 0.0
         if before is not None:
             (count,) = COUNT.unpack(read(before, COUNT.size))
             recv_exact(before, mean.view(np.uint8).data)
         if counts:
-            count, grown = merge_(mean, count, own)
+            count, grown = merge_(mean, count, values)
         if after is not None:
             send(after, COUNT.pack(count) + mean.tobytes())
             return grown
-        own[:] = mean
+        values[:] = mean
         if back and before is not None:
-            send(before, own.view(np.uint8).data)
+            send(before, values.view(np.uint8).data)
         return grown
 
     def _pass_back(
@@ -167,7 +167,7 @@ class Reduction:
                 sock.close()
 
         self._listener.settimeout(1.0)  # not on all systems does `close` end a wait for connections
-        start_thread(admit, self._listener, welcome)
+        start_thread(accept_connections, self._listener, welcome)
         with contextlib.suppress(Empty):
             if sock := self._arrivals.get(timeout=self._timeout):
                 return sock

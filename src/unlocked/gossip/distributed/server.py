@@ -46,13 +46,13 @@ from unlocked.gossip.distributed.wire import (
     CONNECTION_ERRORS,
     START_SECONDS,
     Channel,
-    admit,
+    accept_connections,
     handshake,
     limit_silence,
     start_thread,
 )
 
-TICK = 0.05  # seconds between two looks at the deadlines of unfinished means
+TICK_SECONDS = 0.05  # seconds between two looks at the deadlines of unfinished means
 SHUTDOWN_GRACE = 5.0  # seconds for which a service that has failed waits until the workers have heard of it
 
 
@@ -63,7 +63,7 @@ class Service:
         self.changed = threading.Condition()  # its lock guards all attributes
         self.here: set[int] = set()  # ranks of the connected workers
         self.heard: dict[int, float] = {}  # time of each worker's last message, also of lost ones
-        self.answers: dict[str, Callable[..., None]] = {  # called under the lock, with a rank and a message's values
+        self.handlers: dict[str, Callable[..., None]] = {  # called under the lock, with a rank and a message's values
             "timed": self._on_step_time,
             "share": self._on_share,
             "ask": self._on_ask,
@@ -75,7 +75,7 @@ class Service:
             "about": self._on_about,
             "join": self._on_join,
         }
-        self.answers |= {word: partial(self._reply, word) for word in ("shown", "done", "broken")}
+        self.handlers |= {word: partial(self._reply, word) for word in ("shown", "done", "broken")}
         self.failure = ""
         self._key = key
         self._times = dict[int, tuple[int, float]]()
@@ -83,9 +83,9 @@ class Service:
         self._stepped: dict[int, float] = {}  # time of each worker's last report of a step
         self._late: set[int] = set()  # workers without which the others have averaged, and which do not know it yet
         self._means: list[means.Mean] = []  # unfinished ones
-        self._posts: dict[int, SimpleQueue[tuple[Any, ...]]] = {}
+        self._outboxes: dict[int, SimpleQueue[tuple[Any, ...]]] = {}
         self._places: dict[int, tuple[str, int]] = {}
-        self._said: dict[str, Any] = {}
+        self._settings: dict[str, Any] = {}
 
     def run(self, workers: int) -> None:
         """Direct the means until none of the workers is left, or the service has failed."""
@@ -97,7 +97,7 @@ class Service:
                     self._late |= mean.missed
                     mean.missed.clear()
                 self._means = [mean for mean in self._means if not mean.finished]
-                self.changed.wait(TICK if self._means else None)
+                self.changed.wait(TICK_SECONDS if self._means else None)
 
     def fail(self, error: BaseException) -> None:
         """Tell all workers of an error in the service, and make `run` return."""
@@ -118,25 +118,25 @@ class Service:
                 if rank in self.here:  # the end of its previous connection has not been noticed yet
                     channel.close()
                     return
-                queue = self._posts[rank] = SimpleQueue()
+                queue = self._outboxes[rank] = SimpleQueue()
                 self.here.add(rank)
                 self.heard[rank] = time.monotonic()
                 self.changed.notify_all()
-            start_thread(post, channel, queue)
+            start_thread(send_queued, channel, queue)
             with contextlib.suppress(*CONNECTION_ERRORS):
-                while (message := channel.receive())[0] in self.answers:
+                while (message := channel.receive())[0] in self.handlers:
                     with self.changed:
                         self.heard[rank] = time.monotonic()
                         if rank in self.here:
-                            self.answers[message[0]](rank, *message[1:])
+                            self.handlers[message[0]](rank, *message[1:])
             with self.changed:
-                if rank in self.here and self._posts[rank] is queue:  # otherwise it has left, or connected again
+                if rank in self.here and self._outboxes[rank] is queue:  # otherwise it has left, or connected again
                     self._lose(rank, "lost its connection")
                 channel.close()
 
     def say(self, rank: int, *message: Any) -> None:
         """Queue a message for the thread that sends to this worker."""
-        self._posts[rank].put(message)
+        self._outboxes[rank].put(message)
 
     def _on_step_time(self, rank: int, gradients: int, seconds: float, share: float) -> None:
         self._times[rank] = (gradients, seconds)
@@ -150,7 +150,7 @@ class Service:
 
     def _lose(self, rank: int, reason: str) -> None:
         self.here.remove(rank)
-        self._posts[rank].put(())  # ends its thread
+        self._outboxes[rank].put(())  # ends its thread
         self._shares.pop(rank, None)
         self._places.pop(rank, None)
         for other in self.here:
@@ -166,8 +166,8 @@ class Service:
         for other in self.here - {rank}:
             self.say(other, "place", rank, host, port)
 
-    def _on_about(self, _rank: int, said: Any) -> None:
-        self._said |= said
+    def _on_about(self, _rank: int, settings: Any) -> None:
+        self._settings |= settings
 
     def _on_join(self, rank: int, is_new: bool) -> None:
         if is_new:
@@ -175,7 +175,7 @@ class Service:
         for other in self.here - {rank}:
             self.say(other, "joined", rank)
         places = [(other, *self._places[other]) for other in self.here & self._places.keys()]
-        self.say(rank, "welcome", self._said, places)
+        self.say(rank, "welcome", self._settings, places)
 
     # Means
 
@@ -210,7 +210,7 @@ class Service:
         self.changed.notify_all()
 
 
-def post(channel: Channel, queue: SimpleQueue[tuple[Any, ...]]) -> None:
+def send_queued(channel: Channel, queue: SimpleQueue[tuple[Any, ...]]) -> None:
     """Send a worker the queued messages, until an empty one or the end of the connection."""
     with contextlib.suppress(*CONNECTION_ERRORS):
         while message := queue.get():
@@ -219,14 +219,14 @@ def post(channel: Channel, queue: SimpleQueue[tuple[Any, ...]]) -> None:
 
 def main() -> None:
     """Run the service. Reads its settings as a line of JSON from stdin and prints its port."""
-    given = json.loads(sys.stdin.readline())
-    service = Service(bytes.fromhex(given["key"]))
+    settings = json.loads(sys.stdin.readline())
+    service = Service(bytes.fromhex(settings["key"]))
     threading.excepthook = lambda raised: service.fail(cast(BaseException, raised.exc_value))
-    listener = socket.create_server((given["address"], 0), backlog=given["workers"])
+    listener = socket.create_server((settings["address"], 0), backlog=settings["workers"])
     print(listener.getsockname()[1], flush=True)
-    start_thread(admit, listener, service.welcome)
+    start_thread(accept_connections, listener, service.welcome)
     try:
-        service.run(given["workers"])
+        service.run(settings["workers"])
     except Exception as error:
         service.fail(error)
     if service.failure:

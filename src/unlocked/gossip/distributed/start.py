@@ -23,29 +23,29 @@ from unlocked.errors import SettingError, choose
 from unlocked.gossip import topology
 from unlocked.gossip.distributed import buffers, server
 from unlocked.gossip.distributed.averaging import Averaging
-from unlocked.gossip.distributed.client import Client, warn_apart, welcome_on
-from unlocked.gossip.distributed.means import compare
-from unlocked.gossip.distributed.parameters import as_real, layout_of, list_frozen, local_shard
+from unlocked.gossip.distributed.client import Client, request_welcome, warn_of_unequal_tensors
+from unlocked.gossip.distributed.means import compare_tensors
+from unlocked.gossip.distributed.parameters import as_real, hash_layout, list_frozen, local_shard
 from unlocked.gossip.distributed.wire import (
     CONNECTION_ERRORS,
     KEY,
     PROOF_SECONDS,
     Channel,
-    Stranger,
+    ProtocolError,
     connect,
     shared_key,
 )
 from unlocked.gossip.momentum import Constants
 
 INTERFACE = "GLOO_SOCKET_IFNAME"  # environment variable of torch.distributed
-LONGEST = 86400.0  # seconds; a longer timeout is taken for a mistake
+MAX_TIMEOUT = 86400.0  # seconds; a longer timeout is taken for a mistake
 
 
-def seconds_of(timeout: float | timedelta) -> float:
+def parse_timeout(timeout: float | timedelta) -> float:
     """Return a timeout in seconds; torch.distributed uses `timedelta`. Raise `SettingError` if it is invalid."""
     seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
-    if not isinstance(seconds, Real) or not 0 < seconds <= LONGEST:
-        raise SettingError("timeout", timeout, f"must be a number of seconds above 0, {LONGEST:g} at most")
+    if not isinstance(seconds, Real) or not 0 < seconds <= MAX_TIMEOUT:
+        raise SettingError("timeout", timeout, f"must be a number of seconds above 0, {MAX_TIMEOUT:g} at most")
     return seconds
 
 
@@ -119,11 +119,11 @@ def rank_within(parameters: list[Tensor], group: dist.ProcessGroup | None, withi
     return 0 if within is None else dist.get_rank(within)
 
 
-def all_gather(own: Any, group: dist.ProcessGroup | None) -> list[Any]:
-    """Return the values of `own` from all ranks, in the order of the ranks."""
-    told: list[Any] = [None] * dist.get_world_size(group)
-    dist.all_gather_object(told, own, group=group)
-    return told
+def all_gather(value: Any, group: dist.ProcessGroup | None) -> list[Any]:
+    """Return the values of `value` from all ranks, in the order of the ranks."""
+    gathered: list[Any] = [None] * dist.get_world_size(group)
+    dist.all_gather_object(gathered, value, group=group)
+    return gathered
 
 
 def agree(model: nn.Module, parameters: list[Tensor], settings: Any, group: dist.ProcessGroup | None) -> None:
@@ -131,30 +131,31 @@ def agree(model: nn.Module, parameters: list[Tensor], settings: Any, group: dist
 
     Raises `SettingError` for a rank that differs from rank 0.
     """
-    told = all_gather(((settings, layout_of(parameters, model)), socket.gethostname()), group)
-    for rank, (theirs, host) in enumerate(told):
-        if theirs != told[0][0]:
+    gathered = all_gather(((settings, hash_layout(parameters, model)), socket.gethostname()), group)
+    for rank, (theirs, host) in enumerate(gathered):
+        if theirs != gathered[0][0]:
             raise SettingError(
                 "rank",
                 rank,
                 "differs from rank 0 in model, graph, rate, momentum, strength, schedule, compression or seed",
             )
-        if host != told[0][1] and INTERFACE not in os.environ:
+        if host != gathered[0][1] and INTERFACE not in os.environ:
             raise SettingError(INTERFACE, None, "must name a network interface, with processes on several machines")
-    if len(told) > 1:
+    if len(gathered) > 1:
         for p in parameters:
             _broadcast(p, group, parameters[0])
-        equalise(model, parameters, group)
+        broadcast_untrained(model, parameters, group)
 
 
-def equalise(model: nn.Module, parameters: list[Tensor], group: dist.ProcessGroup | None) -> None:
+def broadcast_untrained(model: nn.Module, parameters: list[Tensor], group: dist.ProcessGroup | None) -> None:
     """Copy rank 0's buffers and frozen parameters to the ranks that have other values; warn of any that must stay."""
     tensors = buffers.list_untrained(model, list_frozen(model, parameters))
-    names, apart = compare(all_gather({name: buffers.describe(tensor) for name, tensor in tensors.items()}, group))
+    descriptions = {name: buffers.describe(tensor) for name, tensor in tensors.items()}
+    names, apart = compare_tensors(all_gather(descriptions, group))
     for name in names:
         _broadcast(tensors[name], group, parameters[0])
     if apart and dist.get_rank(group) == 0:
-        warn_apart(dist.get_rank(), apart)
+        warn_of_unequal_tensors(dist.get_rank(), apart)
 
 
 def _broadcast(tensor: Tensor, group: dist.ProcessGroup | None, beside: Tensor) -> None:
@@ -168,11 +169,11 @@ def _broadcast(tensor: Tensor, group: dist.ProcessGroup | None, beside: Tensor) 
         buffers.overwrite(tensor, data.view(shard.dtype).view(shard.shape))
 
 
-def channel_to(host: str, port: int, key: bytes, rank: int, invited: bool = False) -> Channel:
+def connect_to_service(host: str, port: int, key: bytes, rank: int, invited: bool = False) -> Channel:
     """Connect this rank to the service. Raise `SettingError` if it cannot be reached or has a different key."""
     try:
         return connect(host, port, key, rank)
-    except Stranger:
+    except ProtocolError:
         raise SettingError(KEY, "this rank's", "must be the same on all ranks: the service has another") from None
     except CONNECTION_ERRORS as error:
         if invited:
@@ -213,7 +214,7 @@ class Group:
             port = server.start(self.size, here, _derive_key(key))
         (first, key, port), *_ = all_gather((here, key, port), self._group)
         key = _derive_key(key)
-        return channel_to(first, port, key, self.rank), key
+        return connect_to_service(first, port, key, self.rank), key
 
     def meet(self, averaging: Averaging, here: str, service: Client) -> set[int]:
         """Connect to the neighbours and return all ranks. Raise `SettingError` on all if the graph lacks a link."""
@@ -224,8 +225,8 @@ class Group:
         places = dict(enumerate(all_gather((here, port), self._group)))
         for peer, place in places.items():
             averaging.locate(peer, place)
-        own = averaging.missing({*places}, max(averaging.timeout, PROOF_SECONDS))
-        for rank, missing in enumerate(all_gather(own, self._group)):
+        unconnected = averaging.missing({*places}, max(averaging.timeout, PROOF_SECONDS))
+        for rank, missing in enumerate(all_gather(unconnected, self._group)):
             if missing:
                 right = f"must name a network interface that connects all ranks: {rank} and {missing[0]} have no link"
                 raise SettingError(INTERFACE, os.environ.get(INTERFACE), right)
@@ -248,7 +249,7 @@ class Guest:
             raise SettingError("invitation", invitation[:9], "must be what AsyncGossip.invitation() returned") from None
         self.rank = rank
         end = time.monotonic() + seconds
-        while (welcome := self._come(*address)) is None:
+        while (welcome := self._request_join(*address)) is None:
             if time.monotonic() > end:
                 raise SettingError("rank", rank, "must be a worker's that is not there")
             time.sleep(0.5)
@@ -260,16 +261,16 @@ class Guest:
         if not 0 <= rank < self.size:
             raise SettingError("rank", rank, f"must be one of {self.size} workers: 0 to {self.size - 1}")
 
-    def _come(self, host: str, port: int) -> tuple[dict[str, Any], list[Any]] | None:
+    def _request_join(self, host: str, port: int) -> tuple[dict[str, Any], list[Any]] | None:
         """Ask the service to join. Return its settings and the workers' addresses, or None if it refuses this rank."""
-        self._channel = channel_to(host, port, self._key, self.rank, invited=True)
-        return welcome_on(self._channel, is_new=True)
+        self._channel = connect_to_service(host, port, self._key, self.rank, invited=True)
+        return request_welcome(self._channel, is_new=True)
 
     def agree(self, model: nn.Module, parameters: list[Tensor], _settings: Any) -> None:
         """Check that the model has as many trained parameters as the others'. It gets their values later."""
-        if (count := length(parameters)) != self._length:
+        if (count := count_entries(parameters)) != self._length:
             raise SettingError("model", f"{count} to train", f"must be the other workers', which trains {self._length}")
-        if layout_of(parameters, model) != self._layout:
+        if hash_layout(parameters, model) != self._layout:
             raise SettingError("model", "its parameters", "must have the other workers' shapes, types and strides")
 
     def service(self, _here: str) -> tuple[Channel, bytes]:
@@ -287,9 +288,9 @@ class Guest:
 
 def describe_model(model: nn.Module, parameters: list[Tensor]) -> dict[str, Any]:
     """Return what a worker that joins has to know of the model."""
-    return {"parameters": length(parameters), "layout": layout_of(parameters, model)}
+    return {"parameters": count_entries(parameters), "layout": hash_layout(parameters, model)}
 
 
-def length(parameters: list[Tensor]) -> int:
+def count_entries(parameters: list[Tensor]) -> int:
     """Return the number of values in x."""
     return sum(p.numel() for p in map(as_real, parameters))

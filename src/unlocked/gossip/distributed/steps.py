@@ -19,9 +19,11 @@ from torch.optim.optimizer import register_optimizer_step_pre_hook
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.edits import hook_loads
-from unlocked.gossip.distributed.parameters import ModelVectors, Watch, list_optimised
+from unlocked.gossip.distributed.parameters import ModelVectors, ParameterWatch, list_optimised
 
-PARALLEL = "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"
+DDP_ADVICE = (
+    "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"
+)
 _OPEN: set[Steps] = set()
 
 
@@ -56,19 +58,22 @@ class Steps:
         self._optimizer = optimizer
         self._vectors = vectors
         self._after = after
-        self.watch = Watch(model, optimizer, vectors.parameters)
+        self.watch = ParameterWatch(model, optimizer, vectors.parameters)
         self._grow = grow
         self._inside = False
-        self._made = 0  # steps that the optimiser's hooks have reported
+        self._step_count = 0  # steps that the optimiser's hooks have reported
         # set by a direct call of `optimizer.step()`: the smallest parameter, its gradient, and the gradient's version
-        self._used: tuple[Tensor, Tensor, int] | None = None
-        self._is_loops = True  # the training loop may call `optimizer.step()` itself, as far as is known
+        self._used_gradient: tuple[Tensor, Tensor, int] | None = None
+        self._loop_may_step = True  # the training loop may call `optimizer.step()` itself, as far as is known
         self._hooks: list[Any] = []
         if (hooked := unwrap_optimizer(optimizer)) is not None:
             for hook in [*hooked._optimizer_step_post_hooks.values()]:  # of an earlier AsyncGossip that was not closed
                 if isinstance(older := getattr(hook, "__self__", None), Steps):
                     older.close()
-            self._hooks = [hooked.register_step_pre_hook(self._begins), hooked.register_step_post_hook(self._ended)]
+            self._hooks = [
+                hooked.register_step_pre_hook(self._before_step),
+                hooked.register_step_post_hook(self._after_step),
+            ]
         self._within = within
         self._guarded = False
         self._model = model
@@ -81,7 +86,7 @@ class Steps:
 
     def _hook_loads(self) -> None:
         """Follow the loads of the parameters that are averaged now."""
-        self._known = {*map(id, self._vectors.parameters)}
+        self._parameter_ids = {*map(id, self._vectors.parameters)}
         for hook in self._load_hooks:
             hook.remove()
 
@@ -102,7 +107,7 @@ class Steps:
     def _before_any_step(self, optimizer: torch.optim.Optimizer) -> None:
         """Let the step begin with the first of the model's optimisers."""
         is_other = not (optimizer is self._hooked or self._inside or self._vectors.is_stepping)
-        if is_other and not self._known.isdisjoint(map(id, list_optimised(optimizer))):
+        if is_other and not self._parameter_ids.isdisjoint(map(id, list_optimised(optimizer))):
             self.accept_change()
             self._vectors.is_stepping = True
 
@@ -111,19 +116,19 @@ class Steps:
 
         Without `make`, do nothing if the training loop has just called `optimizer.step()` itself.
         """
-        if make is None and self._is_made():
+        if make is None and self._is_step_made():
             return None
         if not (make is None or callable(make)):
             shown = make if isinstance(make, (int, float)) else type(make).__name__
             raise SettingError("step_fn", shown, "must be a function that makes the optimiser's step")
         self.begin()
-        before = self._made
+        before = self._step_count
         self._inside = True
         try:
             result = (make or self._optimizer.step)()
         finally:
             self._inside = False
-        if make and self._hooks and self._made == before and result is not None and not self._vectors.has_moved():
+        if make and self._hooks and self._step_count == before and result is not None and not self._vectors.has_moved():
             right = "made no step; a closure belongs in the optimiser's: step(lambda: optimizer.step(closure))"
             raise SettingError("step_fn", getattr(make, "__name__", make), right)
         self._after()
@@ -152,32 +157,32 @@ class Steps:
                 for wrapper in find_ddp_wrappers(self._vectors.parameters)
                 if wrapper.process_group is not self._within
             ]
-            self._hooks += [wrapper.register_forward_pre_hook(refuse) for wrapper in around]
+            self._hooks += [wrapper.register_forward_pre_hook(refuse_ddp) for wrapper in around]
 
-    def _begins(self, *_: object) -> None:
+    def _before_step(self, *_: object) -> None:
         if not self._inside:
             self.begin()
 
-    def _ended(self, *_: object) -> None:
-        self._made += 1
+    def _after_step(self, *_: object) -> None:
+        self._step_count += 1
         if not self._inside:
             used = [p for p in self._vectors.parameters if p.grad is not None]
             least = min(used, key=Tensor.numel, default=None)
-            self._used = None if least is None else (least, least.grad, least.grad._version)
+            self._used_gradient = None if least is None else (least, least.grad, least.grad._version)
             self._after()
 
-    def _is_made(self) -> bool:
+    def _is_step_made(self) -> bool:
         """Return whether the training loop's own `optimizer.step()` has already used the current gradients.
 
         Gradients that are all zero do not count as new ones. Neither do those that a gradient scaler has just left out
         because they are not finite.
         """
-        used = self._used
-        self._used = None
+        used = self._used_gradient
+        self._used_gradient = None
         if used is None:
-            self._is_loops = self._is_loops and not all(map(is_finite, self._vectors.parameters))
-            return self._is_loops
-        self._is_loops = True
+            self._loop_may_step = self._loop_may_step and not all(map(is_finite, self._vectors.parameters))
+            return self._loop_may_step
+        self._loop_may_step = True
         p, grad, version = used
         same = p.grad is grad and grad._version == version
         return same or not any(map(has_gradient, self._vectors.parameters))
@@ -190,7 +195,7 @@ class Steps:
         self._hooks = []
 
 
-def entries(gradient: Tensor) -> Tensor:
+def get_stored_values(gradient: Tensor) -> Tensor:
     """Return a dense gradient as it is, and the stored values of a sparse one."""
     if gradient.layout == torch.strided:
         return gradient
@@ -199,13 +204,13 @@ def entries(gradient: Tensor) -> Tensor:
 
 def has_gradient(p: Tensor) -> bool:
     """Return whether a parameter has a gradient that is not zero, including the shards on other ranks."""
-    answer: Any = None if p.grad is None else entries(p.grad).any()
+    answer: Any = None if p.grad is None else get_stored_values(p.grad).any()
     return bool(answer.full_tensor() if hasattr(answer, "full_tensor") else answer)
 
 
 def is_finite(p: Tensor) -> bool:
     """Return whether a parameter's gradient is finite, including the shards on other ranks."""
-    answer: Any = None if p.grad is None else entries(p.grad).isfinite().all()
+    answer: Any = None if p.grad is None else get_stored_values(p.grad).isfinite().all()
     return answer is None or bool(answer.full_tensor() if hasattr(answer, "full_tensor") else answer)
 
 
@@ -221,14 +226,14 @@ def unwrap_optimizer(optimizer: Any) -> torch.optim.Optimizer | None:
 
 def find_ddp_wrappers(parameters: list[Tensor]) -> list[DistributedDataParallel]:
     """Return all DistributedDataParallel modules in this process that contain any of these parameters."""
-    known = {*map(id, parameters)}
+    ids = {*map(id, parameters)}
     candidates = [wrapper for wrapper in gc.get_objects() if issubclass(type(wrapper), DistributedDataParallel)]
-    return [wrapper for wrapper in candidates if any(id(p) in known for p in wrapper.parameters())]
+    return [wrapper for wrapper in candidates if any(id(p) in ids for p in wrapper.parameters())]
 
 
-def refuse(*_: object) -> None:
+def refuse_ddp(*_: object) -> None:
     """Raise the error for a model that is used through DistributedDataParallel. Also serves as a forward pre-hook."""
-    raise SettingError("model", "DistributedDataParallel", PARALLEL)
+    raise SettingError("model", "DistributedDataParallel", DDP_ADVICE)
 
 
 def unwrap_model(model: Any, within: dist.ProcessGroup | None) -> Any:
@@ -238,7 +243,7 @@ def unwrap_model(model: Any, within: dist.ProcessGroup | None) -> Any:
     """
     if isinstance(model, DistributedDataParallel):
         if within is None or model.process_group is not within:
-            refuse()
+            refuse_ddp()
         return model.module
     parts = [type(part).__name__ for part in model.modules()] if isinstance(model, nn.Module) else []
     if "FullyShardedDataParallel" in parts:  # its shards would be taken for complete parameters

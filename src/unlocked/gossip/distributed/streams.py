@@ -39,13 +39,13 @@ REFUSAL = b"r"
 APPLIED = b"p"
 HEAD = struct.Struct("<cIqq?")
 AWAY = -1
-BATCH = 2**15  # bytes for which the receiving thread is woken, unless a message ends sooner
+WAKE_BYTES = 2**15  # bytes for which the receiving thread is woken, unless a message ends sooner
 POLLS_PER_TIMEOUT = 8  # times per timeout at which it also takes fewer
 MIN_WINDOW = 4  # chunks under way, at least
 QUEUED = 4  # how many of them should be waiting in the network's queues
 
 
-class Parcel(NamedTuple):
+class Offer(NamedTuple):
     """An offer that has not been answered yet."""
 
     data: np.ndarray
@@ -101,8 +101,8 @@ class Stream:
         self._ledger = ledger
         self._pulse = pulse
         self._vectors = ledger.vectors
-        self._told: tuple[int, int] | None = None  # the status that was sent last
-        self._theirs = AWAY, 0
+        self._sent_status: tuple[int, int] | None = None  # the status that was sent last
+        self._peer_status = AWAY, 0
         self._made = [0, 0]  # averagings on this connection that this worker asked for, and that the other one did
         self._since = 0.0  # when the next of `due` was asked for
         self._distance = 0.0  # squared, so far
@@ -113,7 +113,7 @@ class Stream:
     @property
     def is_open(self) -> bool:
         """Whether both ends take part in averagings, in the same era."""
-        return self._theirs[0] == self._status()[0] != AWAY
+        return self._peer_status[0] == self._status()[0] != AWAY
 
     @property
     def busy(self) -> bool:
@@ -127,9 +127,9 @@ class Stream:
         self.due += 1
         self.wake.set()
 
-    def look(self) -> None:
+    def announce_status(self) -> None:
         """Tell the other end if the worker's status has changed."""
-        if self._status() != self._told:
+        if self._status() != self._sent_status:
             self.wake.set()
 
     def serve(self) -> None:
@@ -155,7 +155,7 @@ class Stream:
             with self._owner.cuda_stream_context():
                 while not self._ended:
                     if not self._send() and not self._ended and not self.wake.wait(self._pulse):
-                        self._told = None
+                        self._sent_status = None
         except CONNECTION_ERRORS:
             hang_up(self._sock)
         except Exception as error:
@@ -167,11 +167,11 @@ class Stream:
         self.wake.clear()
         begun = time.thread_time()
         with self._vectors.locked():
-            if (status := self._status()) != self._told:
-                self._told = status
+            if (status := self._status()) != self._sent_status:
+                self._sent_status = status
                 message = HEAD.pack(STATUS, 0, *status, False)
             else:
-                message = self._next()
+                message = self._next_message()
             self._sending = bool(message)
             self._owner.useful_cpu += time.thread_time() - begun
             if self._owner.frozen:
@@ -188,9 +188,9 @@ class Stream:
         begun = time.thread_time()
         with self._vectors.locked():
             if word == STATUS:
-                self._theirs = first, second
+                self._peer_status = first, second
             else:
-                self._hear(word, chunk, first, second, flag, data)
+                self._handle_message(word, chunk, first, second, flag, data)
             self._owner.useful_cpu += time.thread_time() - begun
             self._vectors.changed.notify_all()
         self.wake.set()
@@ -209,7 +209,7 @@ class Stream:
         """
         seconds = self._owner.timeout
         with contextlib.suppress(OSError):  # not on all systems
-            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, min(len(into), BATCH))
+            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, min(len(into), WAKE_BYTES))
         for _ in range(POLLS_PER_TIMEOUT):
             self._poll.poll(1000 * seconds / POLLS_PER_TIMEOUT)
             with contextlib.suppress(BlockingIOError):
@@ -218,21 +218,21 @@ class Stream:
                 return count
         raise TimeoutError(f"nothing received within {seconds:g} s")
 
-    def _complete(self, own: bool) -> None:
-        """Count an averaging. `own`: whether this worker asked for it."""
+    def _complete(self, is_ours: bool) -> None:
+        """Count an averaging. `is_ours`: whether this worker asked for it."""
         now = time.monotonic()
-        self._made[not own] += 1
-        self._owner.completed(self._peer, self._distance, now - self._since if own else None)
+        self._made[not is_ours] += 1
+        self._owner.completed(self._peer, self._distance, now - self._since if is_ours else None)
         self._distance = 0.0
-        if own:
+        if is_ours:
             self.due = max(0, self.due - 1)
             self._since = now
 
-    def _next(self) -> bytes:
+    def _next_message(self) -> bytes:
         """Return the next message other than a status, or b"" if there is none."""
         raise NotImplementedError
 
-    def _hear(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
+    def _handle_message(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
         """Handle a message other than a status. Raise `KeyError` if it is not expected."""
         raise NotImplementedError
 
@@ -246,10 +246,10 @@ class Offering(Stream):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._own: bool | None = None  # whether this worker asked for the averaging under way; None without one
-        self._last_own = False
+        self._is_ours: bool | None = None  # whether this worker asked for the averaging under way; None without one
+        self._was_ours = False
         self._claimed: list[int] = []  # chunks that wait for their turn
-        self._offered: dict[int, Parcel] = {}
+        self._offered: dict[int, Offer] = {}
         self._confirmed = self._ledger.answers  # number of applied answers that the other end has been told
         self._window = MIN_WINDOW  # chunks under way at most
         self._fastest = float("inf")  # seconds of a round trip
@@ -258,17 +258,17 @@ class Offering(Stream):
     def busy(self) -> bool:
         return bool(self._offered) or self._sending or self._confirmed < self._ledger.answers
 
-    def _next(self) -> bytes:
+    def _next_message(self) -> bytes:
         ledger = self._ledger
-        if self._own is not None and not (ledger.todo or self._claimed or self._offered):
-            is_own = self._own
-            self._own = None
+        if self._is_ours is not None and not (ledger.todo or self._claimed or self._offered):
+            is_own = self._is_ours
+            self._is_ours = None
             self._confirmed = ledger.answers
             self._complete(is_own)
             return HEAD.pack(APPLIED, 0, ledger.answers, True, not is_own)
         if not self.is_open:
             self._put_back(self._claimed)
-        elif (self._own is not None or self._begin()) and (offer := self._offer()):
+        elif (self._is_ours is not None or self._begin()) and (offer := self._offer()):
             return offer
         if self._confirmed < ledger.answers and not self._offered:
             self._confirmed = ledger.answers
@@ -277,10 +277,10 @@ class Offering(Stream):
 
     def _begin(self) -> bool:
         """Begin an averaging if one is due at either end; if at both, they take turns. Return whether one has begun."""
-        theirs = self._theirs[1] > self._made[1]
+        theirs = self._peer_status[1] > self._made[1]
         if not (self.due or theirs):
             return False
-        self._own = self._last_own = bool(self.due) and not (theirs and self._last_own)
+        self._is_ours = self._was_ours = bool(self.due) and not (theirs and self._was_ours)
         if not self._ledger.todo:  # otherwise it is the rest of an averaging that a broken connection has left
             self._ledger.todo.extend(self._ledger.order)
         return True
@@ -295,12 +295,12 @@ class Offering(Stream):
         if chunk is None:
             return b""
         exact = ledger.is_exact(chunk)
-        parcel = self._offered[chunk] = Parcel(ledger.pack(chunk, exact), exact, self._theirs[0], time.monotonic())
+        parcel = self._offered[chunk] = Offer(ledger.pack(chunk, exact), exact, self._peer_status[0], time.monotonic())
         self._claimed.remove(chunk)
         self._confirmed = ledger.answers
         return HEAD.pack(OFFER, chunk, parcel.era, ledger.answers, exact) + parcel.data.data
 
-    def _hear(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
+    def _handle_message(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
         if word not in (ANSWER, REFUSAL) or flag != self._offered[chunk].exact:
             raise KeyError(word)
         parcel = self._offered.pop(chunk)
@@ -310,9 +310,9 @@ class Offering(Stream):
         self._owner.turns.release(chunk, self)
         self._distance += self._ledger.apply(chunk, parcel.exact, parcel.data, data, answering=False)
         if chunk < len(self._ledger.spans) - 1:  # the last chunk is shorter
-            self._adapt(max(1e-6, time.monotonic() - parcel.time - first / 1e6))
+            self._adapt_window(max(1e-6, time.monotonic() - parcel.time - first / 1e6))
 
-    def _adapt(self, seconds: float) -> None:
+    def _adapt_window(self, seconds: float) -> None:
         """Keep as many chunks under way as fill the link, given the time of a round trip, as TCP Vegas does.
 
         More would only wait in queues, and keep the other links from them meanwhile.
@@ -332,7 +332,7 @@ class Offering(Stream):
 
     def _abandon(self) -> None:
         for chunk in self._offered:
-            self._ledger.doubt(chunk)
+            self._ledger.forget_base(chunk)
         self._put_back([*self._offered, *self._claimed])
 
 
@@ -341,15 +341,15 @@ class Answering(Stream):
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._waiting: dict[int, Parcel] = {}  # offers by chunk
+        self._waiting: dict[int, Offer] = {}  # offers by chunk
 
     @property
     def busy(self) -> bool:
         return bool(self._ledger.unconfirmed)
 
-    def _next(self) -> bytes:
+    def _next_message(self) -> bytes:
         turns = self._owner.turns
-        era = self._told and self._told[0]
+        era = self._sent_status and self._sent_status[0]
         ready = (chunk for chunk, parcel in self._waiting.items() if parcel.era != era or turns.has(chunk, self))
         if (chunk := next(ready, None)) is None:
             return b""
@@ -362,10 +362,10 @@ class Answering(Stream):
         self._distance += self._ledger.apply(chunk, parcel.exact, packed, parcel.data, answering=True)
         return HEAD.pack(ANSWER, chunk, waited, 0, parcel.exact) + packed.data
 
-    def _hear(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
+    def _handle_message(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
         if word == OFFER and chunk not in self._waiting:
             self._ledger.confirm(second)
-            self._waiting[chunk] = Parcel(data, flag, first, time.monotonic())
+            self._waiting[chunk] = Offer(data, flag, first, time.monotonic())
             self._owner.turns.claim(chunk, self)
         elif word == APPLIED:
             self._ledger.confirm(first)

@@ -20,7 +20,7 @@ from torch import Tensor
 from unlocked import optim
 from unlocked.gossip.momentum import Constants, average_, descend_, mix_
 
-CACHED = 2**17  # entries of a vector per thread; a CPU's cache holds so many of several vectors
+CACHE_ENTRIES = 2**17  # entries of a vector per thread; a CPU's cache holds so many of several vectors
 
 
 def split_for_cache(*vectors: Tensor) -> Iterable[tuple[Tensor, ...]]:
@@ -29,13 +29,13 @@ def split_for_cache(*vectors: Tensor) -> Iterable[tuple[Tensor, ...]]:
     Several operations on a large vector then take about as long as one. On a GPU there is a single part.
     """
     first = vectors[0]
-    size = CACHED * torch.get_num_threads()
+    size = CACHE_ENTRIES * torch.get_num_threads()
     if first.device.type != "cpu" or first.numel() <= size:
         return [vectors]
     return zip(*(vector.split(size) for vector in vectors), strict=True)
 
 
-def copy(x: Tensor, _x_tilde: Tensor, into: Tensor) -> None:
+def copy_x(x: Tensor, _x_tilde: Tensor, into: Tensor) -> None:
     into.copy_(x)
 
 
@@ -93,22 +93,22 @@ class Vectors:
         """
         vectors = self.x, self.x_tilde, *others
         if fresh:
-            return self._pass(0.0, then, *vectors)
+            return self._mix_range(0.0, then, *vectors)
         now = time.perf_counter()
         total = 0.0
         done = 0
         for start, (stop, last) in sorted(self.later.items()):
             if start > done:
-                total += self._pass(now - self.last, then, *(vector[done:start] for vector in vectors))
-            total += self._pass(now - last, then, *(vector[start:stop] for vector in vectors))
+                total += self._mix_range(now - self.last, then, *(vector[done:start] for vector in vectors))
+            total += self._mix_range(now - last, then, *(vector[start:stop] for vector in vectors))
             done = stop
-        total += self._pass(now - self.last, then, *([vector[done:] for vector in vectors] if done else vectors))
+        total += self._mix_range(now - self.last, then, *([vector[done:] for vector in vectors] if done else vectors))
         self.last = now
         self.later.clear()
         return total
 
-    def _pass(self, seconds: float, then: Callable[..., float | None] | None, *vectors: Tensor) -> float:
-        """Let time pass for matching ranges of x and x_tilde, the first two `vectors`. Call `then` as `_mix` does."""
+    def _mix_range(self, seconds: float, then: Callable[..., float | None] | None, *vectors: Tensor) -> float:
+        """Let time pass for matching ranges of x and x_tilde, the first two `vectors`. Call `then` as `mix` does."""
         elapsed = self.share * seconds / self.unit
         total = 0.0
         for x, x_tilde, *rest in split_for_cache(*vectors):
@@ -119,17 +119,17 @@ class Vectors:
         return total
 
     def _mix_chunk(self, span: slice, then: Callable[..., float | None], *others: Tensor) -> float:
-        """Do as `_mix` for one chunk alone. The `others` have the chunk's length."""
+        """Mix x and x_tilde of one chunk up to now, and call `then` with them and the equally long `others`."""
         now = time.perf_counter()
         (_, last) = self.later.get(span.start, (0, self.last))
         if self.constants.momentum:
             self.later[span.start] = span.stop, now
-        return self._pass(now - last, then, self.x[span], self.x_tilde[span], *others)
+        return self._mix_range(now - last, then, self.x[span], self.x_tilde[span], *others)
 
     def start_gradient(self) -> int:
         """Copy the current x to `read` and return the number of averagings so far."""
         with self.locked():
-            self.mix(copy, self.read)
+            self.mix(copy_x, self.read)
             return self.averagings
 
     def descend(self, gradient: Tensor, rate: float, decay: Tensor, momentum: float) -> int:
@@ -146,16 +146,16 @@ class Vectors:
         With `exact` dynamics, x is first mixed with x_tilde up to now, unless `fresh` says that this has been done.
         """
         with self.locked():
-            self.mix(copy, into, fresh=fresh or self.dynamics != "exact")
+            self.mix(copy_x, into, fresh=fresh or self.dynamics != "exact")
 
     def answer(self, received: Tensor, into: Tensor) -> None:
         """Answer a neighbour's vector `received`: copy x to `into` as `offer` does, then average with `received`."""
         with self.locked():
             if self.dynamics == "exact":
                 self.moves += 1
-                self.count(self.mix(self._copy_and_pull, into, received.to(self.x.device)))
+                self.count(self.mix(self._copy_and_average, into, received.to(self.x.device)))
             else:
-                self.mix(copy, into, fresh=True)
+                self.mix(copy_x, into, fresh=True)
                 self._move(into, received)
 
     def average(self, sent: Tensor, received: Tensor) -> None:
@@ -170,13 +170,13 @@ class Vectors:
 
     def _move(self, sent: Tensor, received: Tensor) -> None:
         self.moves += 1
-        self.count(self.mix(self._pull, sent.to(self.x.device), received.to(self.x.device)))
+        self.count(self.mix(self._average_part, sent.to(self.x.device), received.to(self.x.device)))
 
-    def _copy_and_pull(self, x: Tensor, x_tilde: Tensor, into: Tensor, received: Tensor) -> float:
+    def _copy_and_average(self, x: Tensor, x_tilde: Tensor, into: Tensor, received: Tensor) -> float:
         into.copy_(x)
-        return self._pull(x, x_tilde, x, received)
+        return self._average_part(x, x_tilde, x, received)
 
-    def _pull(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:
+    def _average_part(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:
         """Average a part. Return the squared distance of the exchanged values, or nan if it is not measured."""
         average_(x, x_tilde, (sent if self.dynamics == "exact" else x) - received, self.constants)
         return math.nan
@@ -185,18 +185,18 @@ class Vectors:
         """Make an offered vector void if possible, in case the neighbour that did not answer reads it later."""
 
     def piece(self, span: slice) -> Tensor:
-        """Do as `offer` for one chunk, and return its copy on the CPU. The caller must hold the lock."""
+        """Return a CPU copy of a chunk of x, to be sent to a neighbour. The caller must hold the lock."""
         into = torch.empty_like(self.x[span], device="cpu")
         if self.dynamics == "exact":
-            self._mix_chunk(span, copy, into)
+            self._mix_chunk(span, copy_x, into)
         else:
             into.copy_(self.x[span])
         return into
 
     def shift(self, span: slice, sent: Tensor, received: Tensor) -> float:
-        """Do as `average` for one chunk, and return the result of `_pull`. The caller must hold the lock."""
+        """Average one chunk with a neighbour's, and return their squared distance. The caller must hold the lock."""
         self.moves += 1
-        return self._mix_chunk(span, self._pull, sent.to(self.x.device), received.to(self.x.device))
+        return self._mix_chunk(span, self._average_part, sent.to(self.x.device), received.to(self.x.device))
 
     def count(self, distance: float) -> None:
         """Count a complete averaging, before which the two workers had this squared distance."""

@@ -40,11 +40,11 @@ LOOPBACK = "lo0" if sys.platform == "darwin" else "lo"
 ADDRESS_OF_INTERFACE = 0xC0206921 if sys.platform == "darwin" else 0x8915  # SIOCGIFADDR
 NONCE = DIGEST = 32  # bytes
 SIZES = struct.Struct("<IQ")  # bytes of the JSON, bytes of all arrays
-TEXT_MOST = 2**24  # largest sizes that are accepted
-BYTES_MOST = 2**38
+MAX_TEXT_BYTES = 2**24  # largest sizes that are accepted
+MAX_ARRAY_BYTES = 2**38
 
 
-class Stranger(EOFError):
+class ProtocolError(EOFError):
     """Raised if the other end does not know the key or does not follow the protocol."""
 
 
@@ -63,8 +63,8 @@ def interface_address(interface: str) -> str:
             packed = struct.pack("256s", interface_name(interface)[:15].encode())
             return socket.inet_ntoa(fcntl.ioctl(any_socket.fileno(), ADDRESS_OF_INTERFACE, packed)[20:24])
     except OSError:
-        there = ", ".join(name for _, name in socket.if_nameindex())
-        raise SettingError("interface", interface, f"has no IPv4 address here; there are {there}") from None
+        names = ", ".join(name for _, name in socket.if_nameindex())
+        raise SettingError("interface", interface, f"has no IPv4 address here; there are {names}") from None
 
 
 def recv_exact(sock: socket.socket, into: memoryview) -> None:
@@ -102,10 +102,10 @@ def hang_up(sock: socket.socket) -> None:
         sock.shutdown(socket.SHUT_RDWR)
 
 
-def prove(sock: socket.socket, key: bytes, server: bool, seconds: float | None = PROOF_SECONDS) -> None:
+def authenticate(sock: socket.socket, key: bytes, server: bool, seconds: float | None = PROOF_SECONDS) -> None:
     """Prove to the other end that this one knows the key, without sending it, and check the other end's proof.
 
-    Raises `Stranger` if the other end has a different key, and `TimeoutError` if it does not answer within `seconds`.
+    Raises `ProtocolError` if the other end has another key, and `TimeoutError` if it is silent for `seconds`.
     """
     sock.settimeout(seconds)
     if sock.family != socket.AF_UNIX:
@@ -117,11 +117,11 @@ def prove(sock: socket.socket, key: bytes, server: bool, seconds: float | None =
     mine = secrets.token_bytes(NONCE)
     sock.sendall(mine)
     theirs = read(sock, NONCE)
-    asked, answered = (theirs, mine) if server else (mine, theirs)
-    proofs = [hmac.digest(key, side + asked + answered, hashlib.sha256) for side in (b"server", b"client")]
+    client_nonce, server_nonce = (theirs, mine) if server else (mine, theirs)
+    proofs = [hmac.digest(key, side + client_nonce + server_nonce, hashlib.sha256) for side in (b"server", b"client")]
     sock.sendall(proofs[not server])
     if not hmac.compare_digest(read(sock, DIGEST), proofs[server]):
-        raise Stranger("the other end does not know the key")
+        raise ProtocolError("the other end does not know the key")
     sock.settimeout(None)
 
 
@@ -134,7 +134,7 @@ def handshake(
     the key or disconnects, the socket is closed and one of the exceptions in `CONNECTION_ERRORS` is raised.
     """
     try:
-        prove(sock, key, server, seconds)
+        authenticate(sock, key, server, seconds)
         channel = Channel(sock)
         sock.settimeout(seconds)
         channel.send("here", *mine)
@@ -167,7 +167,7 @@ def join_threads(seconds: float) -> None:
             thread.join(max(0.0, deadline - time.monotonic()))
 
 
-def admit(listener: socket.socket, welcome: Callable[[socket.socket], None]) -> None:
+def accept_connections(listener: socket.socket, welcome: Callable[[socket.socket], None]) -> None:
     """Accept connections until the listener is closed, and call `welcome` with each.
 
     Every call has its own thread, so that a client that sends nothing does not delay the others.
@@ -183,11 +183,11 @@ def shared_key(other: bytes = b"") -> bytes:
     It is derived from the environment variable `UNLOCKED_KEY` if that is set, otherwise from `other`. Without either,
     it is derived from a file in the home directory that only the user can read; a missing file is created.
     """
-    secret = os.environ.get(KEY, "").encode() or other or key_file(Path.home() / ".unlocked_key")
+    secret = os.environ.get(KEY, "").encode() or other or read_key_file(Path.home() / ".unlocked_key")
     return hashlib.sha256(secret).digest()
 
 
-def key_file(path: Path) -> bytes:
+def read_key_file(path: Path) -> bytes:
     """Return the content of the key file, after creating it with random bytes if it does not exist.
 
     Raises `SettingError` if the file cannot be used or if other users can access it.
@@ -242,19 +242,19 @@ class Channel:
     def receive(self) -> Any:
         """Wait for the next message and return it as [word, *values]."""
         length, size = SIZES.unpack(read(self.sock, SIZES.size))
-        if length > TEXT_MOST or size > BYTES_MOST:
-            raise Stranger("a message is larger than any")
+        if length > MAX_TEXT_BYTES or size > MAX_ARRAY_BYTES:
+            raise ProtocolError("a message is larger than any")
         text = read(self.sock, length)
         data = np.empty(size, np.uint8).data
         recv_exact(self.sock, data)
 
-        def arrays(found: dict[str, Any]) -> Any:
+        def arrays(fields: dict[str, Any]) -> Any:
             """Replace the dtype and shape of an array by the array itself, taken from the start of `data`."""
             nonlocal data
-            if found.keys() != {"array"}:
-                return found
-            kind = np.dtype(found["array"][0])
-            shape = tuple(found["array"][1])
+            if fields.keys() != {"array"}:
+                return fields
+            kind = np.dtype(fields["array"][0])
+            shape = tuple(fields["array"][1])
             if kind.hasobject:
                 raise ValueError("an array of objects")
             size = kind.itemsize * int(np.prod(shape, dtype=np.int64))
@@ -265,7 +265,7 @@ class Channel:
         try:
             return json.loads(text, object_hook=arrays)
         except (ValueError, TypeError) as error:
-            raise Stranger("a message is none") from error
+            raise ProtocolError("a message is none") from error
 
     def hang_up(self) -> None:
         """End the connection. A thread that is waiting in `receive`, at either end, gets an `EOFError`."""

@@ -71,7 +71,7 @@ class GossipCallback(Callback, lightning.Callback):
         """Move behind the callbacks that replace the weights at the end, so that the final mean is that of theirs."""
         callbacks = [*trainer.callbacks]
         kinds = (WeightAveraging, StochasticWeightAveraging)
-        last = max(place for place, one in enumerate(callbacks) if one is self or isinstance(one, kinds))
+        last = max(place for place, callback in enumerate(callbacks) if callback is self or isinstance(callback, kinds))
         callbacks.remove(self)
         trainer.callbacks = [*callbacks[:last], self, *callbacks[last:]]
 

@@ -66,7 +66,7 @@ class Callback:
         for name in options:
             choose("option", name, [*inspect.signature(AsyncGossip).parameters][2:-1])
         self._options = options
-        self._final_timeout = start.seconds_of(final_timeout)
+        self._final_timeout = start.parse_timeout(final_timeout)
         _, self.rank, self.workers, self.local_rank = take_over_launch()
         self.gossip: AsyncGossip | None = None
         self.averaged = 0

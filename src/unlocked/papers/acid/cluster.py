@@ -34,7 +34,7 @@ def compute_minutes(clock: Clock, workers: int, seed: int, overlap: float | None
 
 def describe_clock(clock: Clock) -> str:
     """Return a sentence that describes a time model."""
-    variation = f", coefficient of variation {clock.variation:g}" * (clock.law == "gamma")
+    variation = f", coefficient of variation {clock.variation:g}" if clock.law == "gamma" else ""
     speed = f"{8e-9 * clock.bandwidth:g} Gbit/s" if clock.bandwidth else "unlimited bandwidth"
     links = f"links have {speed} and a latency of {1e6 * clock.latency:g} µs"
     return (
@@ -45,5 +45,5 @@ def describe_clock(clock: Clock) -> str:
 
 def read_clock(run: Mapping[str, Any]) -> Clock:
     """Return the time model of a row of `Frames.runs`."""
-    own = {key: value for key, value in run.items() if key.startswith("clock.") and not pd.isna(value)}
-    return Clock(**{key.removeprefix("clock."): value for key, value in own.items()})
+    clock_settings = {key: value for key, value in run.items() if key.startswith("clock.") and not pd.isna(value)}
+    return Clock(**{key.removeprefix("clock."): value for key, value in clock_settings.items()})

@@ -27,17 +27,17 @@ def build_model(run: NetworkRun, data: Dataset, seed: int | None = None) -> nn.M
         model = models.build(run.model.name, **shape, width=run.model.width, seed=chosen).to(run.runtime.device)
     # channels_last makes ResNets a tenth faster on CPUs. Small nets gain nothing from it, and they need the default
     # layout so that several workers can be computed as one batch.
-    return model.to(memory_format=torch.channels_last) if has_batch_norm(model) and not is_users(run) else model
+    return model.to(memory_format=torch.channels_last) if has_batch_norm(model) and not has_plugin_model(run) else model
 
 
-def is_users(run: NetworkRun) -> bool:
+def has_plugin_model(run: NetworkRun) -> bool:
     """Return whether the run's network is a user's, which takes none of the fast paths."""
     return registry.is_users("model", run.model.name)
 
 
 def choose_networks(run: NetworkRun) -> type[Networks]:
     """Return the class that computes the workers' gradients."""
-    return Modules if is_users(run) else Networks
+    return Modules if has_plugin_model(run) else Networks
 
 
 def initial_parameters(run: NetworkRun, data: Dataset, model: nn.Module) -> Tensor:
@@ -53,7 +53,7 @@ def initial_parameters(run: NetworkRun, data: Dataset, model: nn.Module) -> Tens
     return torch.stack([flat_parameters(build_model(run, data, seed)) for seed in seeds]).mean(0)
 
 
-def streams_of(run: NetworkRun, data: Dataset) -> Streams:
+def build_streams(run: NetworkRun, data: Dataset) -> Streams:
     """Return the data streams: each worker's part of the training set, and the order in which it draws batches."""
     labels = data.train.labels.cpu().numpy()
     kind = run.data.partition
@@ -70,7 +70,7 @@ def learning_rate(run: NetworkRun, step: int) -> float:
     return settings.lr * optim.large_batch_factor(step, *budget, settings.milestones, settings.warmup_epochs)
 
 
-def sgd_of(run: NetworkRun, model: nn.Module, longest: int, computes: Tensor | None = None) -> optim.Sgd:
+def build_sgd(run: NetworkRun, model: nn.Module, longest: int, computes: Tensor | None = None) -> optim.Sgd:
     """Return the optimiser, with the learning rate of every step of every worker.
 
     Args:
@@ -79,14 +79,14 @@ def sgd_of(run: NetworkRun, model: nn.Module, longest: int, computes: Tensor | N
             of all workers instead of each worker's own.
     """
     rates = [learning_rate(run, k * run.workers) for k in range(longest)]
-    own = None
+    worker_rates = None
     if computes is not None:
         steps = [(computes == worker).nonzero().flatten().tolist() for worker in range(run.workers)]
-        own = [[learning_rate(run, step) for step in mine] for mine in steps]
-    return optim.Sgd(run.optim.momentum, optim.decay_vector(model, run.optim.weight_decay), rates, own)
+        worker_rates = [[learning_rate(run, step) for step in worker_steps] for worker_steps in steps]
+    return optim.Sgd(run.optim.momentum, optim.build_decay_vector(model, run.optim.weight_decay), rates, worker_rates)
 
 
-def evaluator_of(run: NetworkRun, model: nn.Module, data: Dataset) -> Evaluator:
+def build_evaluator(run: NetworkRun, model: nn.Module, data: Dataset) -> Evaluator:
     """Return the evaluator of the averaged model and of single workers. It overwrites the parameters of `model`."""
     batches = run.evaluation.recalibration_batches
     images = run.evaluation.train_limit
@@ -95,6 +95,6 @@ def evaluator_of(run: NetworkRun, model: nn.Module, data: Dataset) -> Evaluator:
 
 def measure_loss(run: NetworkRun, data: Dataset, losses: Tensor, gradients: int, time: float) -> Measurement:
     """Return the mean of losses, given as (sum, number), without resetting them."""
-    loss = optim.mean_loss_(losses.clone())
+    loss = optim.pop_mean_loss_(losses.clone())
     epoch = gradients * run.optim.batch_size / len(data.train)
     return Measurement({} if loss is None else {"train_loss": loss}, gradients, epoch, time)

@@ -18,7 +18,7 @@ from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
 
-def constants_of(run: AcidRun) -> Constants:
+def compute_constants(run: AcidRun) -> Constants:
     """Return the constants of the run's method for its graph and communication rate."""
     if not (isinstance(run, Momentum) and isinstance(run, Gossip)):
         return Constants.baseline()
@@ -26,12 +26,12 @@ def constants_of(run: AcidRun) -> Constants:
     return Constants.accelerated(*topology.chi(graph, run.rate), run.strength)
 
 
-def dynamics_of(run: AcidRun) -> str:
+def get_dynamics(run: AcidRun) -> str:
     """Return the dynamics of the averagings. Without momentum, `exact` and `released` are the same."""
     return run.dynamics if isinstance(run, Momentum) else "exact"
 
 
-def disagreement_of(run: NetworkRun, model: nn.Module, data: Dataset) -> Disagreement | None:
+def build_disagreement(run: NetworkRun, model: nn.Module, data: Dataset) -> Disagreement | None:
     """Return an object that measures the cost of the workers' differences, or None if the run does not need it.
 
     It uses training images without augmentation. With BatchNorm, the loss depends on the batch, so the images are
@@ -52,26 +52,26 @@ class Measures:
     def __init__(self, run: NetworkRun, model: nn.Module, data: Dataset) -> None:
         self.run = run
         self.gossips = isinstance(run, Gossip)
-        self.evaluator = common.evaluator_of(run, model, data)
-        self.disagreement = disagreement_of(run, model, data) if self.gossips else None
+        self.evaluator = common.build_evaluator(run, model, data)
+        self.disagreement = build_disagreement(run, model, data) if self.gossips else None
 
-    def of(
-        self, engine: Engine, time: float, buffers: Sequence[dict[str, Tensor]], own: dict[str, Any], final: bool
+    def evaluate(
+        self, engine: Engine, time: float, buffers: Sequence[dict[str, Tensor]], extra: dict[str, Any], final: bool
     ) -> dict[str, Any]:
         """Return all metrics of an engine's workers at `time`.
 
-        These are the consensus distances, the metrics of the averaged model, and `own`. Gossip runs can also include
+        These are the consensus distances, the metrics of the averaged model, and `extra`. Gossip runs can also include
         the accuracy of every single worker and the cost of the workers' differences.
 
         Args:
             buffers: BatchNorm statistics of every worker.
-            own: Further metrics, which are added to the result.
+            extra: Further metrics, which are added to the result.
             final: Whether this is the last evaluation of the run.
         """
         mean, distances = consensus(engine, time)
         mean = mean.to(self.run.runtime.device)
         evaluated = self.run.evaluation.workers
-        metrics = {**distances, **self.evaluator.averaged(mean, buffers), **own}
+        metrics = {**distances, **self.evaluator.averaged(mean, buffers), **extra}
 
         def workers() -> Iterator[Tensor]:
             return (engine.now(i, time)[0].to(mean.device) for i in range(len(engine.x)))

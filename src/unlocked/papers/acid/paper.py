@@ -77,7 +77,7 @@ class Large(Settings):
     bandwidth: float = setting(1.25e9, "larger setup: bandwidth of a link in bytes per second", above=1e-6, most=1e15)
 
 
-def by_network() -> dict[str, Any]:
+def list_default_regimes() -> dict[str, Any]:
     """Return the training setups of the networks that claims compare, at the papers' size."""
     conv = {"model.name": "conv", "model.width": 4}
     return {
@@ -97,7 +97,7 @@ class AcidScale(PaperScale):
         None,
         "named training setups (groups of run settings) for figures, tables and claims; default: one per network "
         "that is compared",
-        empty=by_network,
+        empty=list_default_regimes,
     )
     workers: tuple[int, ...] = setting(
         (4, 8, 16, 32, 64), "numbers of workers that figures and tables compare", least=1, most=1_000_000, nonempty=True

@@ -35,7 +35,7 @@ class _RuleEngine(Engine):
 
     def __init__(self, engine: Engine, run: Baseline) -> None:
         vars(self).update(vars(engine), together=False)
-        self.stack = self.x.new_empty(min(self.most, run.workers) * self.batched, self.x.shape[1])
+        self.stack = self.x.new_empty(min(self.group_size, run.workers) if self.batched else 0, self.x.shape[1])
         self._name = run.method
         graph = topology.build(run.graph, run.workers, run.seed)
         rule: Any = functools.partial(rules.RULES[run.method], **parse_options(run.method, run["options"]))

@@ -35,7 +35,7 @@ from unlocked.vision import networks
 from unlocked.vision.partition import PARTITIONS
 
 METHODS = ("acid", "baseline", "allreduce")
-USUAL = {  # a run's name shows these settings if they differ from the value here
+UNNAMED_VALUES = {  # a run's name shows these settings if they differ from the value here
     "dynamics": "exact",
     "data.partition": "iid",
     "batch_norm": "recalibrate",
@@ -51,11 +51,11 @@ EVENT_BYTES = 200
 EIGEN_SECONDS = 1e-9  # cost of the graph's constants, divided by the number of workers cubed
 WORKER_SECONDS = 2e-4  # cost of a worker's random generators
 WORKER_BYTES = 20_000
-AVERAGED_NUMBER = 2e-9  # seconds per parameter and averaging
-_AVERAGED_ON_GPU = 2e-10  # the same, from 180 bytes of traffic at 900 GB/s; not measured
-LAYERS = {"mlp": 0.6, "conv": 4.0, "resnet18": 20.0, "resnet50": 50.0}  # factors on OVERHEAD: each layer adds its own
+AVERAGING_SECONDS = 2e-9  # seconds per parameter and averaging
+GPU_AVERAGING_SECONDS = 2e-10  # the same, from 180 bytes of traffic at 900 GB/s; not measured
+OVERHEAD_FACTORS = {"mlp": 0.6, "conv": 4.0, "resnet18": 20.0, "resnet50": 50.0}  # each layer adds to OVERHEAD
 MEASURES_OF_DISAGREEMENT = 6  # forward passes over the images per measurement
-MARKS = {"strength": "c", "optim.clip": "clip"}  # prefixes of these values in a run's name
+NAME_PREFIXES = {"strength": "c", "optim.clip": "clip"}  # prefixes of these values in a run's name
 
 
 @dataclass(frozen=True)
@@ -156,9 +156,9 @@ class ProcessRuntime(NetworkRuntime):
         self.refuse_unless(self.backend != "nccl" or self.kind == "cuda", "backend", "needs device = cuda")
 
 
-def mark(key: str, value: Any) -> str:
+def abbreviate_setting(key: str, value: Any) -> str:
     """Return the part of a run's name that shows an unusual setting, e.g. `released` or `c0.25`."""
-    return MARKS[key] + number(value) if key in MARKS else value
+    return NAME_PREFIXES[key] + number(value) if key in NAME_PREFIXES else value
 
 
 @dataclass(frozen=True)
@@ -203,16 +203,20 @@ class AcidRun(Run):
         return getattr(self, "rate", 0.0) * self.total_gradients / 2
 
     def slug(self) -> str:
-        own = flatten(plain(self))
-        kind = [own[key] for key in ("study", "engine") if own.get(key, "virtual") not in ("training", "virtual")]
-        graph = [own["graph"]] if "graph" in own else []
-        rate = [f"r{number(own['rate'])}"] if "rate" in own else []
-        special = [mark(key, own[key]) for key, usual in USUAL.items() if own.get(key, usual) != usual]
-        regular = ["fixed"] * own.get("fixed_count", False) + ["turns"] * own.get("in_turn", False)
+        values = flatten(plain(self))
+        kind = [values[key] for key in ("study", "engine") if values.get(key, "virtual") not in ("training", "virtual")]
+        graph = [values["graph"]] if "graph" in values else []
+        rate = [f"r{number(values['rate'])}"] if "rate" in values else []
+        special = [
+            abbreviate_setting(key, values[key])
+            for key, usual in UNNAMED_VALUES.items()
+            if values.get(key, usual) != usual
+        ]
+        regular = [word for key, word in (("fixed_count", "fixed"), ("in_turn", "turns")) if values.get(key)]
         return "-".join([*kind, self.method, *graph, f"n{self.workers}", *rate, *special, *regular])
 
 
-def bookkeeping(run: AcidRun, gradients: float) -> CostEstimate:
+def estimate_bookkeeping(run: AcidRun, gradients: float) -> CostEstimate:
     """Estimate the cost of a run's events, graph constants and random generators, without computing gradients.
 
     `gradients` is the number of gradient events over all workers.
@@ -220,9 +224,10 @@ def bookkeeping(run: AcidRun, gradients: float) -> CostEstimate:
     workers = run.workers
     graph = getattr(run, "graph", None)
     edges = workers**2 / 2 if graph == "complete" else workers * math.log2(workers + 1)
+    if graph is None:
+        edges = 0
     events = gradients + run.averagings
-    edges = edges * (graph is not None)
-    matrix = workers**2 * isinstance(run, Momentum)
+    matrix = workers**2 if isinstance(run, Momentum) else 0
     seconds = EVENT_SECONDS * (events + edges) + EIGEN_SECONDS * workers * matrix + WORKER_SECONDS * workers
     memory = EVENT_BYTES * (events + edges) + 32 * matrix + WORKER_BYTES * workers
     return CostEstimate(0, seconds, round(memory / 2**20))
@@ -255,26 +260,27 @@ class NetworkRun(AcidRun):
     @property
     def evaluated_images(self) -> int:
         """Number of images that all evaluations of the run pass through a network."""
-        of = self.evaluation
+        evaluation = self.evaluation
         test = self.data.test_images
-        points = min(of.points, self.total_gradients)
-        average = test + min(of.train_limit, self.data.images) + of.recalibration_batches * self.optim.batch_size
-        average += MEASURES_OF_DISAGREEMENT * min(of.disagreement, self.data.images)
-        return points * average + {"never": 0, "final": 1, "always": points}[of.workers] * self.workers * test
+        points = min(evaluation.points, self.total_gradients)
+        recalibrated = evaluation.recalibration_batches * self.optim.batch_size
+        average = test + min(evaluation.train_limit, self.data.images) + recalibrated
+        average += MEASURES_OF_DISAGREEMENT * min(evaluation.disagreement, self.data.images)
+        return points * average + {"never": 0, "final": 1, "always": points}[evaluation.workers] * self.workers * test
 
     def estimate(self) -> CostEstimate:
         net = networks.cost(self.model.name, None, **self.data.shape, width=self.model.width)
         kind = self.runtime.kind
         gradients = self.total_gradients
-        gossip = bookkeeping(self, self.total_gradients)
-        overhead = OVERHEAD[kind] * (LAYERS.get(self.model.name, 1.0) if kind == "cpu" else 1.0)
-        averaging = net.parameters * (AVERAGED_NUMBER if kind == "cpu" else _AVERAGED_ON_GPU)
+        gossip = estimate_bookkeeping(self, self.total_gradients)
+        overhead = OVERHEAD[kind] * (OVERHEAD_FACTORS.get(self.model.name, 1.0) if kind == "cpu" else 1.0)
+        averaging = net.parameters * (AVERAGING_SECONDS if kind == "cpu" else GPU_AVERAGING_SECONDS)
         seconds = gradients * overhead + gossip.seconds + self.averagings * averaging
         images = 3 * gradients * self.optim.batch_size + self.evaluated_images
         seconds += images * net.forward_macs / THROUGHPUT[kind]
         seconds += self.decoding_seconds(gradients * self.optim.batch_size + self.evaluated_images)
         copies = self.workers if isinstance(self, Gossip) else self.processes
-        vectors = 3 + (self.get("gradient_read", "event") != "event")
+        vectors = 3 if self.get("gradient_read", "event") == "event" else 4
         numbers = (vectors * copies + 2) * net.parameters + net.activations * self.optim.batch_size
         memory = PROCESS_MB * self.processes + gossip.memory_mb + round((4 * numbers + self.data.bytes) / 2**20)
         return CostEstimate(gradients, round(seconds, 1), memory)

@@ -7,13 +7,13 @@ from typing import ClassVar
 
 from unlocked.gossip.clock import Clock
 from unlocked.gossip.schedule import PAIRINGS
-from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum, bookkeeping
+from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum, estimate_bookkeeping
 from unlocked.papers.run import PROCESS_MB, CostEstimate, Points
 from unlocked.settings import Settings, inside, setting
 
-STUDY_EVENT = 3.0e-5  # seconds per event
-STUDY_NUMBER = 2.0e-9  # seconds per coordinate of an event's vector
-VECTORS = 8  # per worker, in memory
+SECONDS_PER_EVENT = 3.0e-5  # seconds per event
+SECONDS_PER_COORDINATE = 2.0e-9  # seconds per coordinate of an event's vector
+VECTORS_PER_WORKER = 8  # per worker, in memory
 
 
 @dataclass(frozen=True)
@@ -84,12 +84,12 @@ class AveragingBaseline(Gossip, AcidRun):
         return self.quadratic.horizon * self.workers * self.rate / 2
 
     def estimate(self) -> CostEstimate:
-        gossip = bookkeeping(self, self.quadratic.horizon * self.workers)
+        gossip = estimate_bookkeeping(self, self.quadratic.horizon * self.workers)
         events = self.averagings + self.total_gradients
         dimension = self.quadratic.dimension
         numbers = dimension * (events + 4 * self.workers * self.evaluation.points)
-        seconds = gossip.seconds + events * STUDY_EVENT + numbers * STUDY_NUMBER
-        memory = gossip.memory_mb + round(8 * VECTORS * self.workers * dimension / 2**20)
+        seconds = gossip.seconds + events * SECONDS_PER_EVENT + numbers * SECONDS_PER_COORDINATE
+        memory = gossip.memory_mb + round(8 * VECTORS_PER_WORKER * self.workers * dimension / 2**20)
         return CostEstimate(self.total_gradients, round(seconds, 1), PROCESS_MB + memory)
 
 

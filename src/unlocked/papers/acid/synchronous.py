@@ -33,9 +33,9 @@ class AllReduceTraining:
         self.data = data
         model = common.build_model(run, data)
         self.steps = run.total_gradients // run.workers
-        self.streams = common.streams_of(run, data)
-        self.sgd = common.sgd_of(run, model, self.steps)
-        self.evaluator = common.evaluator_of(run, model, data)
+        self.streams = common.build_streams(run, data)
+        self.sgd = common.build_sgd(run, model, self.steps)
+        self.evaluator = common.build_evaluator(run, model, data)
         self.x = flat_parameters(model)
         self.gradient = torch.zeros_like(self.x)
         self.m = torch.zeros_like(self.x)
@@ -43,7 +43,8 @@ class AllReduceTraining:
             model, data, self.streams, self.x[None], precision=run.runtime.precision
         )
         self.losses = torch.zeros(2, dtype=torch.float64, device=self.x.device)  # sum and number of losses
-        at_once = 1 if has_batch_norm(model) or common.is_users(run) else max(1, POOLED_IMAGES // run.optim.batch_size)
+        can_pool = not (has_batch_norm(model) or common.has_plugin_model(run))
+        at_once = max(1, POOLED_IMAGES // run.optim.batch_size) if can_pool else 1
         self.groups = [range(run.workers)[first : first + at_once] for first in range(0, run.workers, at_once)]
         self.cuts = spans(self.steps, run.evaluation.points)
         self.spans = len(self.cuts)
@@ -79,7 +80,7 @@ class AllReduceTraining:
 
     def measure(self, spans: int) -> Measurement:
         metrics = self.evaluator.averaged(self.x, self.networks.statistics)
-        if (loss := optim.mean_loss_(self.losses)) is not None:
+        if (loss := optim.pop_mean_loss_(self.losses)) is not None:
             metrics["train_loss"] = loss
         gradients = self.gradients
         time = self.ends[self.done]
@@ -106,7 +107,7 @@ class AllReduceTraining:
         return vectors | {"buffers": self.networks.statistics, "done": self.done}
 
     def restore(self, state: dict[str, Any]) -> None:
-        for own, value in ((self.x, state["x"]), (self.m, state["m"]), (self.losses, state["losses"])):
-            own.copy_(value)
+        for tensor, value in ((self.x, state["x"]), (self.m, state["m"]), (self.losses, state["losses"])):
+            tensor.copy_(value)
         self.networks.restore(state["buffers"])
         self.done = state["done"]

@@ -20,9 +20,9 @@ from unlocked.gossip import topology
 from unlocked.gossip.quadratic import Quadratic
 from unlocked.gossip.schedule import COMMUNICATION, GRADIENT, Schedule
 from unlocked.gossip.simulator import Engine, consensus
-from unlocked.gossip.stacked import chain
+from unlocked.gossip.stacked import to_chain
 from unlocked.gossip.workers import GradientSource
-from unlocked.optim import Sgd, mean_loss_
+from unlocked.optim import Sgd, pop_mean_loss_
 from unlocked.papers.acid import common, gossip
 from unlocked.papers.acid.settings import Baseline
 from unlocked.papers.acid.study_settings import AveragingBaseline, QuadraticBaseline
@@ -43,7 +43,7 @@ def is_batched(run: Baseline, model: nn.Module, size: int) -> bool:
     `size` is the number of parameters. Raises `SettingError` if the settings demand `batched` execution for a network
     with BatchNorm.
     """
-    if common.is_users(run):
+    if common.has_plugin_model(run):
         if run.runtime.execution == "batched":
             say(f"execution = batched is for built-in networks: {run.model.name} is computed worker by worker")
         return False
@@ -54,7 +54,7 @@ def is_batched(run: Baseline, model: nn.Module, size: int) -> bool:
     if run.runtime.execution != "auto":
         return run.runtime.execution == "batched"
     small = run.workers >= BATCHED_WORKERS and size <= BATCHED_PARAMETERS
-    return small and not has_batch_norm(model) and (chain(model) is not None or run.runtime.device != "cpu")
+    return small and not has_batch_norm(model) and (to_chain(model) is not None or run.runtime.device != "cpu")
 
 
 def _draw_events(run: Baseline | AveragingBaseline, gradients: int, **options: Any) -> Schedule:
@@ -111,17 +111,17 @@ class GossipTraining(Simulated):
         start = common.initial_parameters(run, data, model)
         events = _draw_events(run, run.total_gradients, message=clocks.message_time(run.clock, 4 * len(start)))
         computes = torch.from_numpy(events.i[events.kind == GRADIENT]) if run.schedule_count == "global" else None
-        sgd = common.sgd_of(run, model, int(events.gradients_per_worker().max()), computes)
+        sgd = common.build_sgd(run, model, int(events.gradients_per_worker().max()), computes)
         engine = Engine(
             start.repeat(run.workers, 1),
-            gossip.constants_of(run),
+            gossip.compute_constants(run),
             sgd,
-            dynamics=gossip.dynamics_of(run),
+            dynamics=gossip.get_dynamics(run),
             batched=is_batched(run, model, len(start)),
             read_at_start=run.gradient_read != "event",
             read_averagings=run.gradient_read == "stored",
         )
-        self.streams = common.streams_of(run, data)
+        self.streams = common.build_streams(run, data)
         self.networks = common.choose_networks(run)(
             model, data, self.streams, engine.read, run.optim.clip, precision=run.runtime.precision
         )
@@ -133,11 +133,11 @@ class GossipTraining(Simulated):
         engine = self.engine
         run = self.run
         time = float(self.engine.last.max())
-        own = {"virtual_seconds": time * run.clock.gradient_seconds}
-        if (loss := mean_loss_(engine.losses)) is not None:
+        extra = {"virtual_seconds": time * run.clock.gradient_seconds}
+        if (loss := pop_mean_loss_(engine.losses)) is not None:
             furthest = int(engine.steps.argmax())
-            own |= {"train_loss": loss, "learning_rate": engine.sgd.rate(furthest, int(engine.steps[furthest]) - 1)}
-        metrics = self.measures.of(engine, time, self.networks.statistics, own, final=spans == self.spans)
+            extra |= {"train_loss": loss, "learning_rate": engine.sgd.rate(furthest, int(engine.steps[furthest]) - 1)}
+        metrics = self.measures.evaluate(engine, time, self.networks.statistics, extra, final=spans == self.spans)
         step = int(engine.steps.sum())
         return Measurement(metrics, step, step * run.optim.batch_size / len(self.data.train), time)
 
@@ -186,9 +186,9 @@ class StudyTraining(Simulated):
             read = "event"
         engine = Engine(
             torch.from_numpy(start),
-            gossip.constants_of(run),
+            gossip.compute_constants(run),
             Sgd(momentum, torch.zeros(shape[1], dtype=torch.float64), rates),
-            dynamics=gossip.dynamics_of(run),
+            dynamics=gossip.get_dynamics(run),
             batched=True,
             read_at_start=read != "event",
             read_averagings=read == "stored",
@@ -202,7 +202,7 @@ class StudyTraining(Simulated):
         if isinstance(self.run, QuadraticBaseline) and self.run.evaluation.disagreement:
             away = torch.stack([self.engine.now(i, time)[0] for i in range(self.run.workers)]) - mean
             metrics["loss_difference"] = float((self.source.a * away.square()).sum(1).mean() / 2)
-        if (loss := mean_loss_(self.engine.losses)) is not None:
+        if (loss := pop_mean_loss_(self.engine.losses)) is not None:
             metrics["train_loss"] = loss
         steps = self.engine.steps if self.events.gradients else self.engine.averagings
         return Measurement(metrics, int(steps.sum()), 0.0, time)

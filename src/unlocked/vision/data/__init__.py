@@ -25,7 +25,7 @@ import numpy as np
 from unlocked import seeding
 from unlocked.errors import DataError, SettingError, choose
 from unlocked.vision.data import images, own
-from unlocked.vision.data.files import reached
+from unlocked.vision.data.files import explain_unreachable
 from unlocked.vision.data.registry import AUGMENTATIONS, DATASETS, Description, Part, choose_data_set
 from unlocked.vision.data.viewer import Window, scale_by_area
 
@@ -51,20 +51,20 @@ def __getattr__(name: str) -> Any:
     return getattr(importlib.import_module(f"{__name__}.splits"), name)
 
 
-def _find(about: Description, root: Path) -> images.Found | own.OwnImages | None:
+def _find_copy(about: Description, root: Path) -> images.BenchmarkCopy | own.OwnImages | None:
     return images.find(about, root) if about.benchmark else own.find(about, root)
 
 
 @functools.lru_cache(maxsize=64)
-def there(name: str, root: str, legacy: bool = False) -> Description:
+def describe_local_copy(name: str, root: str, legacy: bool = False) -> Description:
     """Return the description of a data set with the numbers of images and classes found below `root`.
 
     These can be lower than in the original, because copies may be incomplete. If no copy is found, or it cannot be
     read, they are those of the original.
     """
     about = dataclasses.replace(DATASETS[name], legacy=legacy)
-    with contextlib.suppress(DataError), reached():  # `load` will report the error
-        if copy := _find(about, Path(root).expanduser()):
+    with contextlib.suppress(DataError), explain_unreachable():  # `load` will report the error
+        if copy := _find_copy(about, Path(root).expanduser()):
             train, test = copy.counts
             digest = copy.digest if isinstance(copy, own.OwnImages) else ""
             return dataclasses.replace(about, classes=copy.classes, train=train, test=test, digest=digest)
@@ -80,8 +80,8 @@ def compute_legacy_checksum(name: str, root: str, **selection: Any) -> str | Non
 
 
 def forget_files() -> None:
-    """Look at the files again: this process may live longer than they stay the same."""
-    there.cache_clear()
+    """Clear what is cached about the files on disk, which may change while this process lives."""
+    describe_local_copy.cache_clear()
     compute_legacy_checksum.cache_clear()
 
 
@@ -91,12 +91,12 @@ def needs_fetching_by_hand(name: str, root: str) -> bool:
         return False
     about = DATASETS[name]
     folder = Path(root).expanduser()
-    with contextlib.suppress(DataError), reached():  # `load` will report the error
-        return not (_find(about, folder) or about.archived(folder))
+    with contextlib.suppress(DataError), explain_unreachable():  # `load` will report the error
+        return not (_find_copy(about, folder) or about.archived(folder))
     return False
 
 
-@reached()
+@explain_unreachable()
 def source(name: str, root: str | Path) -> str:
     """Return one line that says where a data set was found. Raises `DataError` if it is missing.
 
@@ -104,14 +104,14 @@ def source(name: str, root: str | Path) -> str:
     """
     about = DATASETS[name]
     root = Path(root).expanduser()
-    if copy := _find(about, root):
+    if copy := _find_copy(about, root):
         return copy.source
     if about.packed and (archive := about.packed(root)):
         return str(archive)
     return load(name, root, download=False, verify=False).source
 
 
-@reached()
+@explain_unreachable()
 def load(
     name: str,
     root: str | Path = "data",
@@ -154,12 +154,12 @@ def load(
     about = dataclasses.replace(choose_data_set("data", name), legacy=legacy)
     root = Path(root).expanduser()
     augmentation = choose("augmentation", augmentation or about.augmentation, AUGMENTATIONS)
-    copy = _find(about, root)
+    copy = _find_copy(about, root)
     digest = ""
     window = None
     if isinstance(copy, own.OwnImages):
         train_part, test_part, source, *copies = copy.read(verify, size, threads)
-        about = own.measure(about, train_part) if about.is_folder else about
+        about = own.measure_normalisation(about, train_part) if about.is_folder else about
         digest = "" if legacy else copy.digest
         window = copy.window
     else:
@@ -169,8 +169,8 @@ def load(
     train_part = _limit(train_part, "train_limit", train_limit)
     if validation is not None:
         train_part, test_part = _hold_out(train_part, validation)
-    train = _split(about, train_part, *style)
-    test = _split(about, _limit(test_part, "test_limit", test_limit), *style)
+    train = _build_split(about, train_part, *style)
+    test = _build_split(about, _limit(test_part, "test_limit", test_limit), *style)
     sha = hashlib.sha256()
     for array in (*train.contents(), *test.contents()):
         sha.update(f"{array.dtype.str}{array.shape}".encode())
@@ -190,8 +190,8 @@ def _limit(part: Part, setting: str, limit: int | None) -> Part:
         return part
     if not 1 <= limit <= len(labels):
         raise SettingError(setting, limit, f"must be 1 to {len(labels)}, the samples there are, or null for all")
-    kept = np.sort(seeding.generator(SUBSET_SEED, setting).permutation(len(labels))[:limit])
-    return images[kept], labels[kept]
+    subset = np.sort(seeding.generator(SUBSET_SEED, setting).permutation(len(labels))[:limit])
+    return images[subset], labels[subset]
 
 
 def _hold_out(part: Part, share: float) -> tuple[Part, Part]:
@@ -204,7 +204,7 @@ def _hold_out(part: Part, share: float) -> tuple[Part, Part]:
     return (images[~is_held_out], labels[~is_held_out]), (images[is_held_out], labels[is_held_out])
 
 
-def _split(
+def _build_split(
     about: Description, part: Part, augmentation: str, size: int, threads: int, as_shown: bool, window: Window
 ) -> Split | StreamedSplit:
     import torch
@@ -217,10 +217,10 @@ def _split(
         return splits.StreamedSplit(tuple(images), *style, size, threads, as_shown, window)
     pixels = torch.from_numpy(images)
     padding = about.padding
-    there = images.shape[-1]
-    if there < min(size, about.size):
-        right = f"the {about.title} images that are there have {there} pixels: set data.size={there}"
+    stored_size = images.shape[-1]
+    if stored_size < min(size, about.size):
+        right = f"the {about.title} images that are there have {stored_size} pixels: set data.size={stored_size}"
         raise SettingError("data.size", size, right)
     if size != about.size:
         padding = padding and max(1, round(padding * size / about.size))
-    return splits.Split(pixels if size == there else scale_by_area(pixels, size), *style, padding)
+    return splits.Split(pixels if size == stored_size else scale_by_area(pixels, size), *style, padding)

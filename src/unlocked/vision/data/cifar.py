@@ -8,7 +8,7 @@ from typing import Any
 
 from unlocked.errors import DataError
 from unlocked.vision.data import hub, images
-from unlocked.vision.data.files import fetch, unpickled
+from unlocked.vision.data.files import fetch, read_pickled_batches
 from unlocked.vision.data.registry import Read, data_set
 
 FILES = {10: (*(f"data_batch_{i}" for i in range(1, 6)), "test_batch"), 100: ("train", "test")}
@@ -17,7 +17,7 @@ ABOUT: dict[str, Any] = {"size": 32, "train": 50_000, "test": 10_000, "padding":
 
 def find_batches(classes: int, root: Path) -> Path | None:
     """Return the folder with all batch files: torchvision's, or one in a folder named after the data set."""
-    places = images.below(root, [f"cifar{classes}{ending}" for ending in ("batchespy", "python", "")])
+    places = images.list_archive_folders(root, [f"cifar{classes}{ending}" for ending in ("batchespy", "python", "")])
     return next((place for place in places if all((place / name).is_file() for name in FILES[classes])), None)
 
 
@@ -38,7 +38,8 @@ def read_cifar(classes: int, key: str, root: Path, download: bool, verify: bool)
         if verify and not check_integrity(path, md5):
             raise DataError(f"{path} is missing or damaged: its MD5 must be {md5}; delete {folder} to fetch it anew")
     *train, test = md5s
-    return unpickled(train, classes, first=0, key=key), unpickled([test], classes, first=0, key=key), str(folder)
+    read = partial(read_pickled_batches, classes=classes, first=0, key=key)
+    return read(train), read([test]), str(folder)
 
 
 @data_set(

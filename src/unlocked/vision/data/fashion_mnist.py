@@ -13,7 +13,7 @@ from unlocked.vision.data import hub, images
 from unlocked.vision.data.files import fetch, reading
 from unlocked.vision.data.registry import Read, data_set
 
-LARGEST = 50_000_000  # limit for the bytes of an unpacked file; the largest has 47 million
+MAX_FILE_BYTES = 50_000_000  # limit for the bytes of an unpacked file; the largest has 47 million
 DEBIAN = Path("/usr/share/datasets/fashion-mnist")  # of Debian's package dataset-fashion-mnist
 
 # SHA-256 of the unpacked files. Debian's and torchvision's archives only differ in the name and time in their gzip
@@ -40,7 +40,7 @@ NAMES = (
 
 def find_files(root: Path) -> list[Path]:
     """Return the four files, compressed or not, from the first folder that has them all; empty if none does."""
-    for place in (root / "FashionMNIST" / "raw", DEBIAN, *images.below(root, ["fashionmnist"])):
+    for place in (root / "FashionMNIST" / "raw", DEBIAN, *images.list_archive_folders(root, ["fashionmnist"])):
         files = [place / name if (place / name).is_file() else place / name.removesuffix(".gz") for name in FILES]
         if all(path.is_file() for path in files):
             return files
@@ -69,14 +69,14 @@ def fashion_mnist(root: Path, download: bool, verify: bool) -> Read:
         advice = f"apt-get install dataset-fashion-mnist, or put its four .gz files into {place}"
         return fetch(download, missing, advice, lambda: hub.download_copy("fashion_mnist", root, verify))
     place = files[0].parent
-    arrays = [idx(path, sha256 if verify else None) for path, sha256 in zip(files, FILES.values(), strict=True)]
+    arrays = [read_idx(path, sha256 if verify else None) for path, sha256 in zip(files, FILES.values(), strict=True)]
     for part, pixels, labels in (("train", arrays[0], arrays[1]), ("t10k", arrays[2], arrays[3])):
         if pixels.ndim != 3 or labels.shape != pixels.shape[:1] or labels.max(initial=0) > 9:
             raise DataError(f"{place / part}-*: images {pixels.shape} and labels {labels.shape} do not belong together")
     return (arrays[0][:, None], arrays[1]), (arrays[2][:, None], arrays[3]), str(place)
 
 
-def idx(path: Path, sha256: str | None) -> np.ndarray:
+def read_idx(path: Path, sha256: str | None) -> np.ndarray:
     """Read a uint8 array from a file in LeCun's IDX format, compressed with gzip or not.
 
     The format: two zero bytes, the data type, the number of dimensions, their sizes (big-endian, 4 bytes), the values.
@@ -84,9 +84,9 @@ def idx(path: Path, sha256: str | None) -> np.ndarray:
     """
     with reading(path):
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
-            content = file.read(LARGEST + 1)
-        if len(content) > LARGEST:
-            raise ValueError(f"it unpacks to more than {LARGEST} bytes")
+            content = file.read(MAX_FILE_BYTES + 1)
+        if len(content) > MAX_FILE_BYTES:
+            raise ValueError(f"it unpacks to more than {MAX_FILE_BYTES} bytes")
         if sha256 is not None and hashlib.sha256(content).hexdigest() != sha256:
             raise ValueError("its SHA-256 is not that of the published file")
         if content[:3] != b"\0\0\x08":

@@ -30,7 +30,7 @@ def reading(path: Path) -> Iterator[None]:
 
 
 @contextmanager
-def reached() -> Iterator[None]:
+def explain_unreachable() -> Iterator[None]:
     """Raise a `DataError` that names the file or folder if one is missing or not readable within a `with` block.
 
     This happens with broken links and missing permissions.
@@ -41,7 +41,7 @@ def reached() -> Iterator[None]:
         raise DataError(f"{error.filename}: {error.strerror}") from error
 
 
-def in_colours(image: Any, mode: str) -> Any:
+def convert_colours(image: Any, mode: str) -> Any:
     """Convert a PIL image to 8 bits per channel in `mode` (`L` or `RGB`). Greyscale images of 16 bits are scaled."""
     from PIL import Image
 
@@ -65,7 +65,9 @@ def fetch(may: bool, missing: str, advice: str, download: Callable[[], T]) -> T:
         raise DataError(f"{missing} and could not be downloaded ({one_line(error)}): {advice}") from error
 
 
-def unpickled(paths: Sequence[Path], classes: int, first: int, key: str = "labels") -> tuple[np.ndarray, np.ndarray]:
+def read_pickled_batches(
+    paths: Sequence[Path], classes: int, first: int, key: str = "labels"
+) -> tuple[np.ndarray, np.ndarray]:
     """Read the pickled batches of CIFAR or ImageNet32.
 
     Returns uint8 images (N, 3, 32, 32) and labels that start at 0. In the files, labels are stored under `key` and
@@ -81,7 +83,7 @@ def unpickled(paths: Sequence[Path], classes: int, first: int, key: str = "label
             _check_sizes(content)
             batch = _ArrayUnpickler(content, encoding="latin1").load()  # Python 2 wrote CIFAR's files
             images = batch["data"]
-            labels = _numbers(batch[key])
+            labels = _to_int64(batch[key])
             if images.dtype != np.uint8 or images.shape[:1] != labels.shape or images.shape[1:] != (3072,):
                 raise ValueError(f"data {images.dtype} {images.shape}, labels {labels.shape}")
             if labels.min(initial=first) < first or labels.max(initial=first) >= first + classes:
@@ -92,7 +94,7 @@ def unpickled(paths: Sequence[Path], classes: int, first: int, key: str = "label
     return room[:count], np.concatenate(all_labels)
 
 
-CALLS = 64  # limit for function calls in a pickle; a batch needs ten, and each can use as much memory as the file
+MAX_PICKLE_CALLS = 64  # a batch needs ten function calls, and each can use as much memory as the file
 
 
 def _check_sizes(content: Any) -> None:
@@ -102,12 +104,14 @@ def _check_sizes(content: Any) -> None:
         calls += code.name in ("REDUCE", "BUILD", "NEWOBJ", "NEWOBJ_EX", "OBJ", "INST")
         if code.name.endswith("PUT") and int(argument or 0) > number:
             raise pickle.UnpicklingError(f"it wants room for {argument} values and has fewer, which is refused")
-    if calls > CALLS:
-        raise pickle.UnpicklingError(f"it calls {calls} functions, which is refused: a batch takes fewer than {CALLS}")
+    if calls > MAX_PICKLE_CALLS:
+        raise pickle.UnpicklingError(
+            f"it calls {calls} functions, which is refused: a batch takes fewer than {MAX_PICKLE_CALLS}"
+        )
     content.seek(0)
 
 
-def _numbers(labels: Any) -> np.ndarray:
+def _to_int64(labels: Any) -> np.ndarray:
     """Convert labels, an array or a flat list of integers, to int64.
 
     Nested lists are refused because a tiny pickle can describe an enormous one.
@@ -152,7 +156,7 @@ class _ArrayUnpickler(pickle.Unpickler):
     """Unpickler that only builds NumPy arrays and plain values. It refuses everything else, naming it in the error."""
 
     def find_class(self, module: str, name: str) -> Any:
-        known = _PICKLED_NAMES.get((module.replace("numpy._core", "numpy.core"), name))
-        if known is None:
+        allowed = _PICKLED_NAMES.get((module.replace("numpy._core", "numpy.core"), name))
+        if allowed is None:
             raise pickle.UnpicklingError(f"it asks for {module}.{name}, which is refused: only NumPy arrays are built")
-        return known
+        return allowed

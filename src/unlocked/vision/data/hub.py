@@ -12,7 +12,7 @@ import numpy as np
 
 from unlocked._utils.atomic import atomically
 from unlocked._utils.console import say
-from unlocked.vision.data import images, kept, layouts
+from unlocked.vision.data import disk_cache, images, layouts
 from unlocked.vision.data.registry import DATASETS, Part, Read
 
 PARTS = ("train", "test")
@@ -77,5 +77,6 @@ def download_copy(name: str, root: Path, verify: bool) -> Read:
     folder = root / name / f"hub-{repository.revision[:8]}"
     for part, path, (pixels, _) in zip(PARTS, files, parts, strict=True):
         copy = atomically(folder / path.name, partial(shutil.copyfile, path))
-        kept.array([str(copy)], folder, part, partial(np.asarray, pixels))
-    return images.Found(about, folder, *(layouts.read_table([folder / path.name]) for path in files)).read(verify)
+        disk_cache.load_array([str(copy)], folder, part, partial(np.asarray, pixels))
+    train, test = (layouts.read_table([folder / path.name]) for path in files)
+    return images.BenchmarkCopy(about, folder, train, test).read(verify)

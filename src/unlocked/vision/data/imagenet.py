@@ -11,7 +11,7 @@ from typing import Any
 
 from unlocked.errors import DataError
 from unlocked.vision.data import images
-from unlocked.vision.data.files import unpickled
+from unlocked.vision.data.files import read_pickled_batches
 from unlocked.vision.data.registry import Read, data_set
 
 ABOUT: dict[str, Any] = {
@@ -53,7 +53,7 @@ def tiny_imagenet(root: Path, _download: bool, _verify: bool) -> Read:
 
 def find_batches(root: Path) -> dict[str, Path]:
     """Return those of ImageNet32's batches that are there, by name."""
-    places = images.below(root, ["imagenet32", "imagenet32train", "imagenet32val"])
+    places = images.list_archive_folders(root, ["imagenet32", "imagenet32train", "imagenet32val"])
     return {name: place / name for name in BATCHES for place in reversed(places) if (place / name).is_file()}
 
 
@@ -79,8 +79,8 @@ def imagenet32(root: Path, _download: bool, verify: bool) -> Read:
             f"ImageNet32's {lost[0]} is not in {base}: {advice} (an account is needed) and unpack them there"
         )
     *train_files, test_file = batches.values()
-    train = unpickled(train_files, 1000, first=1)
-    test = unpickled([test_file], 1000, first=1)
+    train = read_pickled_batches(train_files, 1000, first=1)
+    test = read_pickled_batches([test_file], 1000, first=1)
     counts = len(train[0]), len(test[0])
     if verify and counts != IMAGES:
         raise DataError(f"{base} holds {counts} training and test images instead of {IMAGES}")

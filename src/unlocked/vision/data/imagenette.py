@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from unlocked.errors import DataError
-from unlocked.vision.data import images, kept
+from unlocked.vision.data import disk_cache, images
 from unlocked.vision.data.files import fetch, reading
 from unlocked.vision.data.registry import DATASETS, Read, data_set
 
@@ -36,7 +36,7 @@ NAMES = (
 
 def _find_archive(root: Path) -> Path | None:
     """Return the archive with the largest images, in `root` or a folder named after the data set; None if none."""
-    paths = (place / name for name in ARCHIVES for place in (root, *images.called(root, FOLDERS)))
+    paths = (place / name for name in ARCHIVES for place in (root, *images.find_named_folders(root, FOLDERS)))
     return next((path for path in paths if path.is_file()), None)
 
 
@@ -71,7 +71,9 @@ def imagenette(root: Path, download: bool, verify: bool) -> Read:
         fetch(download, missing, advice, lambda: utils.download_url(f"{URL}/{full}", str(root), md5=ARCHIVES[full]))
     if verify and not utils.check_integrity(str(archive), md5 := ARCHIVES[archive.name]):
         raise DataError(f"{archive} is damaged: its MD5 must be {md5}; delete it to fetch it anew")
-    folder = kept.kept([str(archive)], archive.parent, ("imagenette", ""), lambda new: _unpack(archive, new), Path)
+    folder = disk_cache.load_path(
+        [str(archive)], archive.parent, ("imagenette", ""), lambda new: _unpack(archive, new), Path
+    )
     if folder is None:
         raise DataError(f"{archive}: needs {archive.stat().st_size / 1e9:.1f} GB free beside it, to unpack its images")
     if (copy := images.find(DATASETS["imagenette"], folder)) is None:

@@ -1,7 +1,7 @@
 """Finds and reads copies of data sets that consist of encoded images, e.g. from the Hugging Face hub or Kaggle.
 
 `find` searches the folders named after a data set. If the authors' own archive is there, it is used instead. Small
-images are decoded once and cached (see `kept`); large ones are decoded batch by batch from image files.
+images are decoded once and cached (see `disk_cache`); large ones are decoded batch by batch from image files.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from typing import Any
 import numpy as np
 
 from unlocked.errors import DataError
-from unlocked.vision.data import kept, layouts, viewer
-from unlocked.vision.data.files import in_colours, reading
-from unlocked.vision.data.layouts import Encoded, by_class, folders_in
+from unlocked.vision.data import disk_cache, layouts, viewer
+from unlocked.vision.data.files import convert_colours, reading
+from unlocked.vision.data.layouts import Encoded, list_class_folders, list_subfolders
 from unlocked.vision.data.registry import DATASETS, Description, Part, Read
 
-CLASSES = 50  # a folder with at least this many subfolders holds classes, so it is not searched for archives
-_SAMPLED = 8  # images of each part that show whether photographs were scaled
+MIN_CLASS_FOLDERS = 50  # a folder with at least this many subfolders holds classes, so it is not searched for archives
+_SIZE_SAMPLES = 8  # images of each part that show whether photographs were scaled
 
 
 @dataclass(frozen=True)
@@ -48,12 +48,14 @@ class EncodedImages:
         """Names of the classes in the original's order, or sorted if any is unknown; empty for numbered ones."""
         names = [] if self.train.is_numbered else [*map(str, np.unique(self.train.classes))]
         patterns = [*enumerate(self.about.names)]
-        labels = {name: label for name in names for label, pattern in patterns if re.fullmatch(pattern, plain(name))}
+        labels = {
+            name: label for name in names for label, pattern in patterns if re.fullmatch(pattern, simplify_name(name))
+        }
         return sorted(names, key=labels.__getitem__) if len({*labels.values()}) == len(names) else names
 
     @cached_property
     def labels(self) -> dict[str, np.ndarray]:
-        return {name: self._number(part) for name, part in self.parts.items()}
+        return {name: self._to_labels(part) for name, part in self.parts.items()}
 
     @property
     def classes(self) -> int:
@@ -85,13 +87,13 @@ class EncodedImages:
             for row, (content, label) in enumerate(zip(part.contents(), labels, strict=True)):
                 (new / f"{label:04d}" / f"{row:07d}.JPEG").write_bytes(content)
 
-        unpacked = kept.kept(part.files, self.folder, (f"unpacked-{name}", ""), write, by_class)
+        unpacked = disk_cache.load_path(part.files, self.folder, (f"unpacked-{name}", ""), write, list_class_folders)
         if unpacked is None:
             size = sum(map(os.path.getsize, part.files))
             raise DataError(f"{self.folder}: needs {size / 1e9:.0f} GB free beside it, to unpack its images")
         return np.array(unpacked.files, object), unpacked.classes.astype(np.int64)
 
-    def _number(self, part: Encoded) -> np.ndarray:
+    def _to_labels(self, part: Encoded) -> np.ndarray:
         """Return labels from 0. Names are compared without regard to case, unless only that tells classes apart."""
         if part.is_numbered:
             if part.classes.min() < 0:
@@ -108,7 +110,7 @@ class EncodedImages:
 
 
 @dataclass(frozen=True)
-class Found(EncodedImages):
+class BenchmarkCopy(EncodedImages):
     """A copy of a benchmark, which may be incomplete."""
 
     test: Encoded
@@ -126,16 +128,16 @@ class Found(EncodedImages):
         if about.in_memory:
             (where, content) = next(iter(self.train))
             (_, tested) = next(iter(self.test))
-            pixels = _decoded(where, content, lambda image: image.height)
+            pixels = _inspect_image(where, content, lambda image: image.height)
             forms = self.train.lossy(content) | self.test.lossy(tested)
             text = f"{' and '.join(sorted(forms))} copies" if about.lossless and forms else ""
             text = text if pixels == about.size else f"{text or 'copies'} at {pixels} pixels"
         else:  # photographs differ in size, unless somebody has scaled them
-            sample = (image for part in (self.train, self.test) for image in itertools.islice(part, _SAMPLED))
+            sample = (image for part in (self.train, self.test) for image in itertools.islice(part, _SIZE_SAMPLES))
             sides = set()
             for where, content in sample:
                 with suppress(DataError):  # training will name a damaged one
-                    sides.add(_decoded(where, content, lambda image: min(image.size)))
+                    sides.add(_inspect_image(where, content, lambda image: min(image.size)))
             side = max(sides, default=about.size)
             if len(sides) == 1 and side <= max((256, *about.editions)):
                 text = f"copies at {side} pixels"
@@ -160,58 +162,62 @@ class Found(EncodedImages):
         if not self.about.in_memory:
             return self.list_files(name)
         part = self.parts[name]
-        return kept.array(part.files, self.folder, name, partial(decode, part, self.about.channels)), self.labels[name]
+        pixels = disk_cache.load_array(part.files, self.folder, name, partial(decode, part, self.about.channels))
+        return pixels, self.labels[name]
 
 
-def find(about: Description, root: Path) -> Found | None:
+def find(about: Description, root: Path) -> BenchmarkCopy | None:
     """Find a copy of a data set in the folders below `root` that are named after it.
 
     Returns None if there is no copy, or if the authors' own archive is there, which is used instead.
     """
     if not about.folders or about.archived(root):
         return None
-    for folder in called(root, about.folders):
+    for folder in find_named_folders(root, about.folders):
         for place in layouts.search(folder, lambda below: not _is_of_another(about, below)):
             for find_parts in (layouts.find_tables, layouts.find_pictures):
                 if (parts := find_parts(place, about.tested)) and parts[1]:
-                    return Found(about, place, parts[0], parts[1])
+                    return BenchmarkCopy(about, place, parts[0], parts[1])
     return None
 
 
 def _is_of_another(about: Description, folder: Path) -> bool:
     """Return whether a folder is named after another data set, and none of this data set's names contains its name."""
-    name = plain(folder.name)
+    name = simplify_name(folder.name)
     others = (other for other in DATASETS.values() if other.name != "imagenette")  # it is a part of ImageNet
-    known = {folder for other in others for folder in other.folders}
-    return name in known and not any(name in own for own in about.folders)
+    other_names = {folder for other in others for folder in other.folders}
+    return name in other_names and not any(name in alias for alias in about.folders)
 
 
-def below(root: Path, names: Sequence[str]) -> list[Path]:
+def list_archive_folders(root: Path, names: Sequence[str]) -> list[Path]:
     """Return the folders with one of the names, and their subfolders two levels deep, to search them for archives."""
-    found = level = called(root, names)
+    folders = level = find_named_folders(root, names)
     for _ in range(2):
-        inside = [folders_in(place) for place in level]
-        level = [folder for some in inside if len(some) < CLASSES for folder in some]
-        found = found + level
-    return found
+        inside = [list_subfolders(place) for place in level]
+        level = [folder for siblings in inside if len(siblings) < MIN_CLASS_FOLDERS for folder in siblings]
+        folders = folders + level
+    return folders
 
 
-def called(root: Path, names: Sequence[str]) -> list[Path]:
+def find_named_folders(root: Path, names: Sequence[str]) -> list[Path]:
     """Return those of `root` and its subfolders that have one of the names, in the order of the names.
 
-    Names are compared in their simplified form (`plain`): `cifar10` also finds `CIFAR-10`, and
+    Names are compared in their simplified form (`simplify_name`): `cifar10` also finds `CIFAR-10`, and
     `datasets--uoft-cs--cifar10` in the hub's cache.
     """
-    each = [(plain(root.resolve().name), root), *((plain(folder.name), folder) for folder in folders_in(root))]
-    return [folder for _, folder in sorted((names.index(name), folder) for name, folder in each if name in names)]
+    candidates = [
+        (simplify_name(root.resolve().name), root),
+        *((simplify_name(folder.name), folder) for folder in list_subfolders(root)),
+    ]
+    return [folder for _, folder in sorted((names.index(name), folder) for name, folder in candidates if name in names)]
 
 
-def plain(name: str) -> str:
+def simplify_name(name: str) -> str:
     """Reduce a name to lower-case letters and digits, without the owner that precedes it in the hub's cache."""
     return re.sub(r"[^a-z0-9]", "", name.lower().rpartition("--")[2])
 
 
-def _decoded(where: str, content: bytes, use: Any) -> Any:
+def _inspect_image(where: str, content: bytes, use: Any) -> Any:
     """Open an encoded image and return `use(image)`. Raises `DataError` with its location if it is damaged."""
     from PIL import Image, UnidentifiedImageError
 
@@ -231,12 +237,12 @@ def decode(part: Encoded, channels: int) -> np.ndarray:
     mode = viewer.MODES[channels]
     images = np.empty((0, 0, 0, 0), np.uint8)
     for index, (where, content) in enumerate(part):
-        pixels = np.atleast_3d(_decoded(where, content, lambda image: np.asarray(in_colours(image, mode))))
+        pixels = np.atleast_3d(_inspect_image(where, content, lambda image: np.asarray(convert_colours(image, mode))))
         if not index:
             images = np.empty((len(part.classes), channels, len(pixels), len(pixels)), np.uint8)
         if pixels.shape[:2] != images.shape[2:]:
-            size, wanted = (" × ".join(map(str, shape)) for shape in (pixels.shape[1::-1], images.shape[2:]))
-            raise DataError(f"{where} has {size} pixels instead of {wanted}")
+            size, expected = (" × ".join(map(str, shape)) for shape in (pixels.shape[1::-1], images.shape[2:]))
+            raise DataError(f"{where} has {size} pixels instead of {expected}")
         images[index] = pixels.transpose(2, 0, 1)
     return images
 

@@ -27,7 +27,7 @@ SPLITS = {
     **dict.fromkeys(("test", "testing"), "test"),
     **dict.fromkeys(("val", "valid", "validation", "eval", "dev"), "val"),
 }
-DEPTH = 5  # levels searched below a data set's folder; the hub's cache has snapshots/<revision>/data/
+SEARCH_DEPTH = 5  # levels searched below a data set's folder; the hub's cache has snapshots/<revision>/data/
 HIDDEN = (".", "__", "@", "$", "lost+found")  # prefixes of files and folders created by systems and notebooks
 
 
@@ -51,19 +51,19 @@ class Encoded:
         """Return the lossy formats used, judging by the first image's bytes and by the names of all files."""
         is_jpeg = first.startswith(b"\xff\xd8") or any(path.lower().endswith(JPEG) for path in self.files)
         is_webp = first.startswith(b"RIFF") and b"VP8L" not in first
-        return {name for name, found in (("JPEG", is_jpeg), ("WebP", is_webp)) if found}
+        return {name for name, is_used in (("JPEG", is_jpeg), ("WebP", is_webp)) if is_used}
 
     def refuse_lost_files(self) -> None:
         """Raise `DataError` if a series of tables (`train-00002-of-00294.parquet`) is incomplete or has duplicates."""
-        found = [re.search(r"(\d+)-of-0*(\d+)", Path(path).name) for path in self.files]
-        numbers = [int(name[1]) for name in found if name is not None]
-        if found[0] is None or len(numbers) < len(found):
+        matches = [re.search(r"(\d+)-of-0*(\d+)", Path(path).name) for path in self.files]
+        numbers = [int(name[1]) for name in matches if name is not None]
+        if matches[0] is None or len(numbers) < len(matches):
             return
         if twice := [path for path, number in zip(self.files, numbers, strict=True) if numbers.count(number) > 1]:
             raise DataError(f"{twice[0]} and {twice[1]} are the same part: delete one of them")
-        if len(numbers) != int(found[0][2]):
-            there = f"{self.files[0]}: {len(numbers)} of {int(found[0][2])} such files are there"
-            raise DataError(f"{there}: get the others, or set runtime.verify_data=false")
+        if len(numbers) != int(matches[0][2]):
+            problem = f"{self.files[0]}: {len(numbers)} of {int(matches[0][2])} such files are there"
+            raise DataError(f"{problem}: get the others, or set runtime.verify_data=false")
 
     def __iter__(self) -> Iterator[tuple[str, bytes]]:
         """Yield the location of each image, for error messages, and its encoded bytes."""
@@ -71,10 +71,10 @@ class Encoded:
             if self.column is None:
                 yield path, Path(path).read_bytes()
             else:
-                yield from _images_of(Path(path), self.column)
+                yield from _read_table_images(Path(path), self.column)
 
 
-def _visible(folder: Path | str, folders: bool) -> list[Path]:
+def _list_visible(folder: Path | str, folders: bool) -> list[Path]:
     """List the files (or subfolders, if `folders`) in a folder, without hidden ones and other `HIDDEN` names."""
     if not os.path.isdir(folder):
         return []
@@ -82,19 +82,19 @@ def _visible(folder: Path | str, folders: bool) -> list[Path]:
         return sorted(Path(e.path) for e in entries if not e.name.startswith(HIDDEN) and e.is_dir() == folders)
 
 
-def folders_in(folder: Path) -> list[Path]:
-    return _visible(folder, folders=True)
+def list_subfolders(folder: Path) -> list[Path]:
+    return _list_visible(folder, folders=True)
 
 
 def search(folder: Path, enters: Callable[[Path], bool] = lambda _: True) -> Iterator[Path]:
     """Yield a folder and those of its subfolders that `enters` accepts, level by level."""
     level = [folder]
-    for _ in range(DEPTH):
+    for _ in range(SEARCH_DEPTH):
         yield from level
-        level = [below for place in level for below in folders_in(place) if enters(below)]
+        level = [below for place in level for below in list_subfolders(place) if enters(below)]
 
 
-def compose(name: str) -> str:
+def normalise_unicode(name: str) -> str:
     """Return a name in Unicode's composed form: macOS and Linux store accents differently."""
     return unicodedata.normalize("NFC", name)
 
@@ -110,8 +110,8 @@ def find_tables(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded |
 def _find_shards(folder: Path) -> dict[str, list[Path]]:
     """Find each part's tables in a folder, `train-00000-of-00005.parquet`, or its subfolders, `train/0000.parquet`."""
     shards: dict[str, list[Path]] = {}
-    for place in (folder, *(below for below in folders_in(folder) if below.name.lower() in SPLITS)):
-        for path in _visible(place, folders=False):
+    for place in (folder, *(below for below in list_subfolders(folder) if below.name.lower() in SPLITS)):
+        for path in _list_visible(place, folders=False):
             words = re.findall("[a-z]+", path.stem.lower()) if place == folder else [place.name.lower()]
             parts = [SPLITS[word] for word in words if word in SPLITS]
             if path.suffix.lower() in TABLES and parts:
@@ -123,7 +123,7 @@ def read_table(shards: Sequence[Path]) -> Encoded:
     """Read the labels from some tables, and find the column that holds the images."""
     classes = []
     for path in shards:
-        with reading(path), _opened(path) as (schema, batches):
+        with reading(path), _open_table(path) as (schema, batches):
             types = {field.name: str(field.type) for field in schema}
             images = [name for name, kind in types.items() if "binary" in kind]
             images.sort(key=lambda name: name not in ("image", "img"))
@@ -136,10 +136,10 @@ def read_table(shards: Sequence[Path]) -> Encoded:
     return Encoded([str(path) for path in shards], np.concatenate(classes), images[0])
 
 
-def _images_of(path: Path, column: str) -> Iterator[tuple[str, bytes]]:
+def _read_table_images(path: Path, column: str) -> Iterator[tuple[str, bytes]]:
     """Yield location and bytes of the image in each row. A value is either the bytes, or a structure that has them."""
     row = 0
-    with reading(path), _opened(path) as (_, batches):
+    with reading(path), _open_table(path) as (_, batches):
         for batch in batches([column]):
             for image in batch.column(0).to_pylist():
                 content = image["bytes"] if isinstance(image, dict) else image
@@ -148,7 +148,7 @@ def _images_of(path: Path, column: str) -> Iterator[tuple[str, bytes]]:
 
 
 @contextmanager
-def _opened(path: Path) -> Iterator[tuple[Any, Callable[[list[str]], Iterable[Any]]]]:
+def _open_table(path: Path) -> Iterator[tuple[Any, Callable[[list[str]], Iterable[Any]]]]:
     """Open a table. Yields its schema, and a function that returns the given columns in batches of rows."""
     import pyarrow as pa
     import pyarrow.parquet as pq
@@ -163,7 +163,7 @@ def _opened(path: Path) -> Iterator[tuple[Any, Callable[[list[str]], Iterable[An
 
 def find_part_folders(folder: Path) -> dict[str, Path]:
     """Find the subfolder of each part (`train`, `val`, `test`). Of several, it has the name that `SPLITS` has first."""
-    folders = sorted(folders_in(folder), key=lambda path: -len(path.name))  # so that `train` replaces `train_set`
+    folders = sorted(list_subfolders(folder), key=lambda path: -len(path.name))  # so that `train` replaces `train_set`
     by_name = {re.sub(r"^ilsvrc\d+_img_|[ _-]?set$", "", path.name.lower()): path for path in folders}
     return {SPLITS[name]: by_name[name] for name in reversed(SPLITS) if name in by_name}
 
@@ -174,8 +174,8 @@ def find_pictures(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded
     test = next((part for part in tested if part in parts), None)
     if "train" not in parts or test is None:
         return None
-    train = by_class(parts["train"])
-    held = find_classified(parts[test]) or by_class(parts[test])
+    train = list_class_folders(parts["train"])
+    held = find_classified(parts[test]) or list_class_folders(parts[test])
     if {*held.classes} == {"images"} != {*train.classes}:
         raise DataError(f"{parts[test]}: images/ has images of unknown classes: val_annotations.txt is not beside it")
     return (train, held) if len(train.files) and len(held.files) else None
@@ -189,7 +189,7 @@ def find_classified(folder: Path) -> Encoded | None:
     """
     tables = [folder / "val_annotations.txt", *(above / "LOC_val_solution.csv" for above in list(folder.parents)[:4])]
     table = next((path for path in tables if path.is_file()), None)
-    files = _files(folder / "images") or _loose_files(folder)
+    files = _list_images(folder / "images") or _list_loose_images(folder)
     if table is None or not files:
         return None
     with reading(table):  # a line has an image's name, its class such as n01443537, and bounding boxes
@@ -199,21 +199,21 @@ def find_classified(folder: Path) -> Encoded | None:
     return Encoded(files, np.array([classes[Path(path).stem] for path in files]))
 
 
-def by_class(folder: Path) -> Encoded:
+def list_class_folders(folder: Path) -> Encoded:
     """Find images that are sorted into one folder per class, in torchvision's order. Empty folders are ignored."""
-    each = [(compose(path.name), _files(path)) for path in folders_in(folder)]
-    if not any(files for _, files in each) and _loose_files(folder):
+    classes = [(normalise_unicode(path.name), _list_images(path)) for path in list_subfolders(folder)]
+    if not any(files for _, files in classes) and _list_loose_images(folder):
         raise DataError(f"{folder} has images of unknown classes: put them into a folder for each class")
-    names = np.repeat(np.array([name for name, _ in each], str), [len(files) for _, files in each])
-    return Encoded([path for _, files in each for path in files], names)
+    names = np.repeat(np.array([name for name, _ in classes], str), [len(files) for _, files in classes])
+    return Encoded([path for _, files in classes for path in files], names)
 
 
-def _loose_files(folder: Path) -> list[str]:
+def _list_loose_images(folder: Path) -> list[str]:
     """List the images directly in a folder."""
-    return [str(path) for path in _visible(folder, folders=False) if _is_picture(path.name)]
+    return [str(path) for path in _list_visible(folder, folders=False) if _is_picture(path.name)]
 
 
-def _files(folder: Path) -> list[str]:
+def _list_images(folder: Path) -> list[str]:
     """List all images in a folder and its subfolders."""
     inside = sorted(walk(folder))
     return [os.path.join(place, name) for place, names in inside for name in sorted(names) if _is_picture(name)]

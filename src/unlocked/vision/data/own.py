@@ -22,20 +22,20 @@ from unlocked import seeding
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
 from unlocked.errors import DataError
-from unlocked.vision.data import images, kept, viewer
-from unlocked.vision.data.layouts import Encoded, compose, folders_in
+from unlocked.vision.data import disk_cache, images, viewer
+from unlocked.vision.data.layouts import Encoded, list_subfolders, normalise_unicode
 from unlocked.vision.data.own_layouts import Layout, find_layout
 from unlocked.vision.data.registry import Description, Part, Read
 
-HELD_OUT = 5  # without a test set, one of this many images is tested on
-MEASURED = 2000  # at most this many training images give the mean and the standard deviation
-SAMPLED = 20  # images by which losses are judged
-NAMED = 3  # files that a message names
+HOLD_OUT_EVERY = 5  # without a test set, one of this many images is tested on
+NORMALISATION_SAMPLES = 2000  # at most this many training images give the mean and the standard deviation
+CHECKED_SAMPLES = 20  # images by which losses are judged
+MAX_NAMED_FILES = 3  # files that a message names
 
 
 @dataclass(frozen=True)
 class OwnImages(images.EncodedImages):
-    """A user's images. The fields are those of `Layout`."""
+    """A user's own data set: the images that `find_layout` has found, with the same fields as `Layout`."""
 
     left_out: list[str]
     guess: str
@@ -59,7 +59,9 @@ class OwnImages(images.EncodedImages):
         """SHA-256 of the images' files, names and classes. Moving or copying the folder does not change it."""
         sha = hashlib.sha256()
         for name, part in self.parts.items():
-            contents = kept.value(part.files, self.folder, f"{name}.digest", functools.partial(_hash_files, part))
+            contents = disk_cache.load_value(
+                part.files, self.folder, f"{name}.digest", functools.partial(_hash_files, part)
+            )
             names = _list_names(part) if part.column is None else []
             sha.update(ascii([contents, names, part.classes.tolist()]).encode())
         return sha.hexdigest()
@@ -71,7 +73,7 @@ class OwnImages(images.EncodedImages):
             return None
         part = self.train
         headers = viewer.read_headers(part.contents())
-        window = kept.value(part.files, self.folder, "window", lambda: viewer.choose_window(headers))
+        window = disk_cache.load_value(part.files, self.folder, "window", lambda: viewer.choose_window(headers))
         return (window[0], window[1]) if window else None
 
     def read(self, verify: bool, size: int | None, threads: int) -> Read:
@@ -93,8 +95,8 @@ class OwnImages(images.EncodedImages):
                 parts.append((pixels, labels))
         if left_out:
             files = plural(len(left_out), "file")
-            named = ", ".join([*left_out[:NAMED], "..."] if len(left_out) > NAMED else left_out)
-            say(f"left out {files} without a readable image or a class: {named}{viewer.advise(left_out)}")
+            named = ", ".join([*left_out[:MAX_NAMED_FILES], "..."] if len(left_out) > MAX_NAMED_FILES else left_out)
+            say(f"left out {files} without a readable image or a class: {named}{viewer.advise_on_formats(left_out)}")
             notes.append(f"{files} left out")
         if not all(len(labels) for _, labels in parts):
             right = "add some, or arrange them as train/<class>/ and test/<class>/"
@@ -113,8 +115,8 @@ class OwnImages(images.EncodedImages):
         """Refuse images that reading would blank, and say if it uses only a part of each. A sample of them decides."""
         part = self.train
         if part.column is None:
-            part = Encoded(part.files[:: -(-len(part.files) // SAMPLED)], part.classes)
-        sample = [*viewer.read_headers(itertools.islice(part.contents(), SAMPLED))]
+            part = Encoded(part.files[:: -(-len(part.files) // CHECKED_SAMPLES)], part.classes)
+        sample = [*viewer.read_headers(itertools.islice(part.contents(), CHECKED_SAMPLES))]
         half = len(sample) / 2
         if not self.about.legacy and sum(viewer.is_blanked(image, self.window) for image in sample) > half:
             right = "give transparent ones a background, or stretch the values of deep ones"
@@ -134,8 +136,9 @@ class OwnImages(images.EncodedImages):
             return _hold_out_by_position(self.labels["train"][is_shown])
         part = self.train
         if part.column is None:
-            return np.array(_draw_lots(map(os.fsencode, _list_names(part))))[is_shown]
-        return np.array(kept.value(part.files, self.folder, "held", lambda: _draw_lots(part.contents())))[is_shown]
+            return np.array(_hold_out_by_hash(map(os.fsencode, _list_names(part))))[is_shown]
+        is_held_out = disk_cache.load_value(part.files, self.folder, "held", lambda: _hold_out_by_hash(part.contents()))
+        return np.array(is_held_out)[is_shown]
 
     def _choose_size(self) -> int:
         """Return the usual size, or that of the largest training image if all are smaller."""
@@ -157,8 +160,8 @@ class OwnImages(images.EncodedImages):
             form += ".area"
         if self.window:
             form += ".{}to{}".format(*self.window)
-        pixels = kept.array(part.files, self.folder, form, lambda: decode()[0])
-        is_shown = np.array(kept.value(part.files, self.folder, form, lambda: decode()[1]))
+        pixels = disk_cache.load_array(part.files, self.folder, form, lambda: decode()[0])
+        is_shown = np.array(disk_cache.load_value(part.files, self.folder, form, lambda: decode()[1]))
         return pixels, labels[is_shown], is_shown
 
     def _decode(self, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, list[bool]]:
@@ -168,8 +171,8 @@ class OwnImages(images.EncodedImages):
         count = 0
         contents = part.contents()
         with ThreadPoolExecutor(threads) as pool:
-            while some := list(itertools.islice(contents, 8 * threads)):  # only a few files are in memory at a time
-                for image in pool.map(self._scale, some, itertools.repeat(size)):
+            while chunk := list(itertools.islice(contents, 8 * threads)):  # only a few files are in memory at a time
+                for image in pool.map(self._scale, chunk, itertools.repeat(size)):
                     is_shown.append(image is not None)
                     if image is not None:
                         pixels[count] = image
@@ -190,11 +193,11 @@ class OwnImages(images.EncodedImages):
 def find(about: Description, root: Path) -> OwnImages | None:
     """Find a user's images below `root`. Returns None if there is no such folder, or if `about.read` has to read it."""
     if about.is_folder:
-        wanted = compose(about.title)
-        places = [(folder.name, folder) for folder in folders_in(root)] + [(root.resolve().name, root)]
-        folder = next((folder for name, folder in places if compose(name) == wanted and folder.is_dir()), None)
+        title = normalise_unicode(about.title)
+        places = [(folder.name, folder) for folder in list_subfolders(root)] + [(root.resolve().name, root)]
+        folder = next((folder for name, folder in places if normalise_unicode(name) == title and folder.is_dir()), None)
         return None if folder is None else OwnImages(about, *_sort(find_layout(folder, about.tested)))
-    folders = [] if about.archived(root) else images.called(root, about.folders)
+    folders = [] if about.archived(root) else images.find_named_folders(root, about.folders)
     if not folders:
         return None
     try:
@@ -206,11 +209,11 @@ def find(about: Description, root: Path) -> OwnImages | None:
     return None if layout.test is None and _can_read(about, root) else OwnImages(about, *layout)
 
 
-def measure(about: Description, train: Part) -> Description:
+def measure_normalisation(about: Description, train: Part) -> Description:
     """Return the description with the mean and standard deviation of training images."""
-    some = train[0][:: -(-len(train[0]) // MEASURED)]
+    sample = train[0][:: -(-len(train[0]) // NORMALISATION_SAMPLES)]
     counts = np.zeros((about.channels, 256), np.int64)
-    for image in some:
+    for image in sample:
         counts += [np.bincount(channel.ravel(), minlength=256) for channel in image]
     # Sums of integers, so that the result is the same on every machine.
     mean, square = (counts @ np.arange(256) ** power / counts.sum(1) for power in (1, 2))
@@ -233,7 +236,7 @@ def _sort(layout: Layout) -> Layout:
     def sort(part: Encoded) -> Encoded:
         if part.column is not None:
             return part
-        order = sorted(range(len(part.files)), key=lambda row: compose(part.files[row]))
+        order = sorted(range(len(part.files)), key=lambda row: normalise_unicode(part.files[row]))
         return Encoded([part.files[row] for row in order], part.classes[order])
 
     return layout._replace(train=sort(layout.train), test=layout.test and sort(layout.test))
@@ -242,21 +245,21 @@ def _sort(layout: Layout) -> Layout:
 def _list_names(part: Encoded) -> list[str]:
     """Return the path of each image file below the folder of its class, without the suffix."""
     pairs = zip(part.files, part.classes, strict=True)
-    return [os.path.splitext(compose(path).rpartition(f"/{name}/")[2])[0] for path, name in pairs]
+    return [os.path.splitext(normalise_unicode(path).rpartition(f"/{name}/")[2])[0] for path, name in pairs]
 
 
 def _hash_files(part: Encoded) -> str:
     return hashlib.sha256(b"".join(hashlib.sha256(content).digest() for content in part.contents())).hexdigest()
 
 
-def _draw_lots(keys: Iterator[bytes]) -> list[bool]:
-    return [int.from_bytes(hashlib.sha256(key).digest()[:8]) % HELD_OUT == 0 for key in keys]
+def _hold_out_by_hash(keys: Iterator[bytes]) -> list[bool]:
+    return [int.from_bytes(hashlib.sha256(key).digest()[:8]) % HOLD_OUT_EVERY == 0 for key in keys]
 
 
 def _hold_out_by_position(labels: np.ndarray) -> np.ndarray:
-    """Return the mask of `Description.legacy`: a random fifth of each class, and at least one of two or more."""
+    """Return the legacy mask, which holds out 20 % of each class. Classes with two or more images give at least one."""
     held = np.zeros(len(labels), bool)
     for label in np.unique(labels):
         members = seeding.generator(0, "held out", int(label)).permutation(np.flatnonzero(labels == label))
-        held[members[: max(len(members) // HELD_OUT, min(1, len(members) - 1))]] = True
+        held[members[: max(len(members) // HOLD_OUT_EVERY, min(1, len(members) - 1))]] = True
     return held

@@ -22,14 +22,14 @@ import torch.nn.functional as F
 from torch import Tensor
 
 from unlocked.vision.data import viewer
-from unlocked.vision.data.files import in_colours, reading
+from unlocked.vision.data.files import convert_colours, reading
 
 if TYPE_CHECKING:
     from PIL.Image import Image
 
 Indices: TypeAlias = Tensor | np.ndarray | Sequence[int]
 Scale: TypeAlias = tuple[float, ...]
-TABULATED = 64  # pixels up to which all crops are kept in a table; at 224 it would take 2.6 GB
+MAX_TABULATED_SIZE = 64  # pixels up to which all crops are kept in a table; at 224 it would take 2.6 GB
 
 
 class _Batches:
@@ -111,11 +111,11 @@ def _locate_pixels(crops: Tensor, height: int, width: int, padding: int) -> Tens
     return torch.where(inside, rows * width + columns, height * width).flatten(1)
 
 
-def _draw(high: int, count: int, seeds: Sequence[int]) -> Tensor:
+def _draw_integers(high: int, count: int, seeds: Sequence[int]) -> Tensor:
     """Draw `count` integers below `high`, an equal number from each seed. Numbers only depend on their own seed."""
     generator = torch.Generator()
-    each = count // len(seeds)
-    return torch.cat([torch.randint(high, (each,), generator=generator.manual_seed(seed)) for seed in seeds])
+    per_seed = count // len(seeds)
+    return torch.cat([torch.randint(high, (per_seed,), generator=generator.manual_seed(seed)) for seed in seeds])
 
 
 @dataclass(frozen=True)
@@ -138,8 +138,8 @@ class Split(_Batches):
         if not seeds:
             return images
         _, channels, height, width = images.shape
-        crops = _draw(_count_crops(self.padding), len(indices), seeds).to(images.device, non_blocking=True)
-        if height <= TABULATED:
+        crops = _draw_integers(_count_crops(self.padding), len(indices), seeds).to(images.device, non_blocking=True)
+        if height <= MAX_TABULATED_SIZE:
             source = _crop_table(height, width, self.padding, images.device).index_select(0, crops)
         else:
             source = _locate_pixels(crops, height, width, self.padding)
@@ -175,7 +175,7 @@ class StreamedSplit(_Batches):
     window: viewer.Window = None
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
-        samples = _draw(2**62, len(indices), seeds).tolist() if seeds else [None] * len(indices)
+        samples = _draw_integers(2**62, len(indices), seeds).tolist() if seeds else [None] * len(indices)
         with ThreadPoolExecutor(self.threads) as pool:
             images = list(pool.map(self._image, indices.tolist(), samples))
         return torch.from_numpy(np.stack(images)).to(self.labels.device).permute(0, 3, 1, 2).contiguous()
@@ -191,7 +191,7 @@ class StreamedSplit(_Batches):
                 image = viewer.show(viewer.open_image(io.BytesIO(path.read_bytes())), window=self.window)
             else:
                 with PIL.Image.open(path) as opened:
-                    image = in_colours(opened, "RGB")
+                    image = convert_colours(opened, "RGB")
         if seed is None:
             return crop_centre(image, self.size)
         generator = torch.Generator().manual_seed(seed)

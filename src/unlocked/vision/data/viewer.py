@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 Window: TypeAlias = tuple[float, float] | None  # the grey values of more than 8 bits that become black and white
 FORMATS = ("PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "PPM", "JPEG2000", "HEIF")  # besides JPEG
 HEIF = (".heic", ".heif")
-ENDS = (b"\xff\xd9", b"IEND\xaeB`\x82")  # of whole JPEG and PNG files
+END_MARKERS = (b"\xff\xd9", b"IEND\xaeB`\x82")  # of whole JPEG and PNG files
 MODES = {1: "L", 3: "RGB"}  # by the number of channels
-LARGE = 4096  # pixels; JPEG images with a shorter side below twice this can be decoded in full
+FULL_DECODE_PIXELS = 4096  # pixels; JPEG images with a shorter side below twice this can be decoded in full
 
 
 @functools.cache
@@ -38,7 +38,7 @@ def list_formats() -> list[str]:
     return [name for name in FORMATS if name in Image.OPEN]
 
 
-def advise(left_out: Iterable[str]) -> str:
+def advise_on_formats(left_out: Iterable[str]) -> str:
     """Return the end of a message about files that were left out: what would make them readable, if anything."""
     needs_heif = any(path.lower().endswith(HEIF) for path in left_out) and "HEIF" not in list_formats()
     return "; for HEIC images, pip install pillow-heif" if needs_heif else ""
@@ -52,7 +52,7 @@ def open_image(file: IO[bytes]) -> Image:
     if (start := file.read(3)) == b"\xff\xd8\xff":
         # `Image.open` refuses the 200 million pixels of some phones, which are never decoded in full here.
         # The marker of the end lets the decoder finish a truncated file.
-        return JpegImagePlugin.JpegImageFile(io.BytesIO(start + file.read() + ENDS[0]))
+        return JpegImagePlugin.JpegImageFile(io.BytesIO(start + file.read() + END_MARKERS[0]))
     return Image.open(file, formats=list_formats())
 
 
@@ -60,8 +60,8 @@ def can_open(path: str) -> bool:
     """Return whether a file is an image. Of files that end like one, only a few bytes are read."""
     if os.path.isfile(path):
         with suppress(Exception), open(path, "rb") as file:
-            file.seek(-len(ENDS[1]), io.SEEK_END)
-            return file.read().endswith(ENDS) or min(open_image(file).size) > 0
+            file.seek(-len(END_MARKERS[1]), io.SEEK_END)
+            return file.read().endswith(END_MARKERS) or min(open_image(file).size) > 0
     return False
 
 
@@ -109,7 +109,7 @@ def is_blanked(image: Image, window: Window) -> bool:
     return False
 
 
-def show(image: Image, channels: int = 3, least: int = LARGE, window: Window = None) -> Image:
+def show(image: Image, channels: int = 3, least: int = FULL_DECODE_PIXELS, window: Window = None) -> Image:
     """Decode an image, or the first of several in a file, to 8 bits per channel.
 
     JPEG images are decoded at a half to an eighth of their size, which is faster, if `least` pixels remain on each

@@ -39,7 +39,7 @@ def test_place_is_read_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> 
     assert launcher.set_rank_variables() == launcher.ProcessRank(5, 8)
     assert os.environ["LOCAL_RANK"] == "1"
     assert (os.environ["MASTER_ADDR"], os.environ["MASTER_PORT"]) == ("cn003", str(20000 + 77 + 2 * 1009))
-    assert [launcher.first_node(nodes) for nodes in ("one", "a1,a2", "b[4,6]-ib,c")] == ["one", "a1", "b4-ib"]
+    assert [launcher.parse_first_node(nodes) for nodes in ("one", "a1,a2", "b[4,6]-ib,c")] == ["one", "a1", "b4-ib"]
     monkeypatch.setenv("RANK", "2")
     monkeypatch.setenv("WORLD_SIZE", "4")
     assert launcher.set_rank_variables() == launcher.ProcessRank(2, 4)

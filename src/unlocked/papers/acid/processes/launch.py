@@ -25,7 +25,7 @@ from unlocked.errors import MachineError, one_line
 from unlocked.gossip.distributed import wire
 from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, START_SECONDS, Channel
 from unlocked.launcher import ProcessRank
-from unlocked.papers.acid.processes.worker import Find, serve
+from unlocked.papers.acid.processes.worker import FindRun, serve
 from unlocked.papers.acid.settings import ProcessRun, ProcessRuntime
 from unlocked.settings import inside
 from unlocked.vision.data import Dataset
@@ -40,7 +40,7 @@ def ignore_stops() -> None:
         signal.signal(number, signal.SIG_IGN)
 
 
-def main(sock: socket.socket, run: ProcessRun, data: Dataset, plugin_names: Iterable[str]) -> None:
+def run_worker(sock: socket.socket, run: ProcessRun, data: Dataset, plugin_names: Iterable[str]) -> None:
     """Be a worker that `start_workers` has started."""
     ignore_stops()
     for plugin in plugin_names:
@@ -61,11 +61,11 @@ def start_workers(
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # idle threads must not spin, because workers share cores
     processes: dict[int, BaseProcess] = {}
     for worker in sorted({*workers} - {*channels}):
-        here, there = socket.socketpair()
-        channels[worker] = Channel(here)
-        with there:
-            arguments = there, run, data, [*plugins.LOADED.values()]
-            processes[worker] = context.Process(target=main, args=arguments, daemon=True)
+        coordinator_end, worker_end = socket.socketpair()
+        channels[worker] = Channel(coordinator_end)
+        with worker_end:
+            arguments = worker_end, run, data, [*plugins.LOADED.values()]
+            processes[worker] = context.Process(target=run_worker, args=arguments, daemon=True)
             processes[worker].start()
     return channels, processes
 
@@ -127,7 +127,7 @@ def together(where: ProcessRank, runtime: ProcessRuntime) -> Iterator[None]:
                     channel.send("dismissed")
 
 
-def follow(where: ProcessRank, find: Find) -> None:
+def follow(where: ProcessRank, find: FindRun) -> None:
     """Take part in the runs of rank 0 until there are no more. Called by all other ranks."""
     key = wire.shared_key()
     deadline = time.monotonic() + START_SECONDS

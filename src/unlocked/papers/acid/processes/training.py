@@ -50,8 +50,8 @@ class ProcessTraining:
         model = common.build_model(run, data)
         self.start = common.initial_parameters(run, data, model).cpu()
         self.measures = gossip.Measures(run, model, data)
-        self.sgd = common.sgd_of(run, model, 0)
-        self.constants = gossip.constants_of(run)
+        self.sgd = common.build_sgd(run, model, 0)
+        self.constants = gossip.compute_constants(run)
         workers = range(run.workers)
         self.progress = Progress(dict.fromkeys(workers), {worker: Tally() for worker in workers})
         self.coordinator = Coordinator(run, self.progress)
@@ -95,7 +95,7 @@ class ProcessTraining:
         }
         metrics = {"training_seconds": sample["seconds"]} | self._summarise_tallies([*tallies.values()])
         buffers = [state["buffers"] for state in states]
-        metrics = self.measures.of(self._build_engine(states), 0.0, buffers, metrics, spans == self.spans)
+        metrics = self.measures.evaluate(self._build_engine(states), 0.0, buffers, metrics, spans == self.spans)
         return Measurement(metrics, step, epoch, sample["seconds"] / self.coordinator.seconds_per_gradient())
 
     def _build_engine(self, states: Sequence[State]) -> Engine:
@@ -134,14 +134,14 @@ class ProcessTraining:
         counts: dict[str, Any] = {"gradients": sum(steps), "gradients_per_worker": steps}
         if self.graph is not None:
             edges = [(i, j) for i, j in sorted(map(sorted, self.graph.edges))]
-            both = [(averagings(tallies, i, j), averagings(tallies, j, i)) for i, j in edges]
-            ended = [min(one) + min(other) for one, other in both]
+            both = [(count_averagings(tallies, i, j), count_averagings(tallies, j, i)) for i, j in edges]
+            ended = [min(forward) + min(backward) for forward, backward in both]
             counts["communications"] = sum(ended)
             counts["communications_per_edge"] = [[*edge, n] for edge, n in zip(edges, ended, strict=True) if n]
             counts["communications_one_sided"] = sum(abs(a - b) for sides in both for a, b in sides)
             counts["communications_failed"] = sum(tally.in_vain for tally in tallies)
-            counts["staleness"] = added(tally.staleness for tally in tallies)
-            counts["averagings_between_gradients"] = added(tally.between for tally in tallies)
+            counts["staleness"] = add_histograms(tally.staleness for tally in tallies)
+            counts["averagings_between_gradients"] = add_histograms(tally.between for tally in tallies)
         counts["deaths"] = [death | {"gradients": steps[death["worker"]]} for death in self.progress.deaths]
         return counts
 
@@ -152,18 +152,18 @@ class ProcessTraining:
 
     def restore(self, state: dict[str, Any]) -> None:
         """Continue from a result of `state`, without the workers that were lost."""
-        if any(kept is not None and kept["x"].shape != self.start.shape for kept in state["states"].values()):
+        if any(saved is not None and saved["x"].shape != self.start.shape for saved in state["states"].values()):
             raise ValueError(f"its workers have not {len(self.start)} parameters")
         tallies = {worker: Tally(**tally) for worker, tally in state["tallies"].items()}
         self.progress = self.coordinator.progress = Progress(**state | {"tallies": tallies})
 
 
-def added(histograms: Iterable[list[int]]) -> list[int]:
+def add_histograms(histograms: Iterable[list[int]]) -> list[int]:
     """Return the sum of histograms, which may have different lengths."""
     return [sum(column) for column in itertools.zip_longest(*histograms, fillvalue=0)]
 
 
-def averagings(tallies: Sequence[Tally], i: int, j: int) -> tuple[int, int]:
+def count_averagings(tallies: Sequence[Tally], i: int, j: int) -> tuple[int, int]:
     """Return the number of completed averagings that i started with j, as counted by i and as counted by j.
 
     The two can differ if one of the workers was lost during an averaging.

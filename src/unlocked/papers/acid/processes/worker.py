@@ -36,11 +36,11 @@ from unlocked.papers.acid.processes.state import State, Tally
 from unlocked.papers.acid.settings import Gossip, ProcessRun
 from unlocked.vision.data import Dataset
 
-Find = Callable[[str], tuple[ProcessRun, Dataset]]  # finds a run and its data by the run's id
-WARM_UP = 6  # gradients computed before the start, to measure their duration
+FindRun = Callable[[str], tuple[ProcessRun, Dataset]]  # finds a run and its data by the run's id
+WARM_UP_GRADIENTS = 6  # gradients computed before the start, to measure their duration
 
 
-def serve(channel: Channel, find: Find) -> bool:
+def serve(channel: Channel, find: FindRun) -> bool:
     """Be a worker of the coordinator's next run, until it closes the channel. Return False if it has no more runs."""
     with contextlib.suppress(*CONNECTION_ERRORS), channel.sock, contextlib.ExitStack() as ending:
         word, *values = tree_map_only(np.ndarray, torch.tensor, channel.receive())
@@ -65,7 +65,7 @@ def serve(channel: Channel, find: Find) -> bool:
     return True
 
 
-def count(histogram: list[int], value: int) -> None:
+def add_to_histogram(histogram: list[int], value: int) -> None:
     """Count one more occurrence of `value`; the histogram grows if necessary."""
     histogram += [0] * (value + 1 - len(histogram))
     histogram[value] += 1
@@ -89,8 +89,8 @@ class Worker:
         torch.set_num_threads(run.runtime.threads)
         seeding.deterministic_kernels()
         self.data = data = data.to(device)
-        self.streams = common.streams_of(run, data)
-        self.vectors = Vectors(start.to(device), gossip.constants_of(run), gossip.dynamics_of(run))
+        self.streams = common.build_streams(run, data)
+        self.vectors = Vectors(start.to(device), gossip.compute_constants(run), gossip.get_dynamics(run))
         graph = nx.empty_graph(run.workers)
         options: dict[str, Any] = {"rate": 0.0, "seed": run.seed, "timeout": run.runtime.timeout}
         if isinstance(run, Gossip):
@@ -98,7 +98,7 @@ class Worker:
             options |= {"rate": run.rate, "fixed_count": run.fixed_count, "in_turn": run.in_turn}
         self.averaging = Averaging(self.vectors, graph, rank, key=bytes.fromhex(key), **options)
         model = common.build_model(run, data)
-        if common.is_users(run):
+        if common.has_plugin_model(run):
             GlobalGenerators([device]).seed(seeding.integer(run.seed, "worker", rank))
         # The network's parameters are views of `vectors.read`, the copy of x at which gradients are computed. Autograd
         # computes them (`written_out=False`), as for DistributedDataParallel, so that real times only differ by method.
@@ -106,7 +106,7 @@ class Worker:
         self.networks = common.choose_networks(run)(
             model, data, self.streams, read, run.optim.clip, written_out=False, precision=run.runtime.precision
         )
-        self.sgd = common.sgd_of(run, model, run.total_gradients)
+        self.sgd = common.build_sgd(run, model, run.total_gradients)
         self.tally = Tally()
         self._age = self._stepped_at = 0.0
         self._averagings = 0  # their number at the last step
@@ -127,7 +127,7 @@ class Worker:
         self.delay = 0.0
         buffers = self._copy_buffers()
         seconds = []
-        for _ in range(WARM_UP):
+        for _ in range(WARM_UP_GRADIENTS):
             begun = time.perf_counter()
             Worker.compute_gradient(self, 0)
             seconds.append(time.perf_counter() - begun)
@@ -205,8 +205,8 @@ class Worker:
             self._is_computing = False
             step = gradient, self.sgd.rates[tally.steps], self.sgd.decay, self.sgd.momentum
             averagings = self.averaging.after_step(functools.partial(self.vectors.descend, *step))
-            count(tally.staleness, averagings - read)
-            count(tally.between, averagings - self._averagings)
+            add_to_histogram(tally.staleness, averagings - read)
+            add_to_histogram(tally.between, averagings - self._averagings)
             self._averagings = averagings
             tally.steps += 1
             tally.loss_sum += loss

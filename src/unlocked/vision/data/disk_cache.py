@@ -27,7 +27,7 @@ T = TypeVar("T")
 FOLDER = ".decoded"  # hidden, so that it is not mistaken for a class
 
 
-def array(files: Sequence[str], folder: Path, name: str, decode: Callable[[], np.ndarray]) -> np.ndarray:
+def load_array(files: Sequence[str], folder: Path, name: str, decode: Callable[[], np.ndarray]) -> np.ndarray:
     """Return the array that `decode` creates from `files`, which are below `folder`, using the cache.
 
     The array is memory-mapped from the cached file. It can be modified, which does not change the file. If it cannot be
@@ -39,18 +39,18 @@ def array(files: Sequence[str], folder: Path, name: str, decode: Callable[[], np
         with path.open("xb") as file:
             np.save(file, once())
 
-    mapped = kept(files, folder, (name, ".npy"), save, functools.partial(np.load, mmap_mode="c"))
+    mapped = load_path(files, folder, (name, ".npy"), save, functools.partial(np.load, mmap_mode="c"))
     return once() if mapped is None else mapped
 
 
-def value(files: Sequence[str], folder: Path, name: str, compute: Callable[[], Any]) -> Any:
-    """Do the same for a small value that JSON can hold."""
+def load_value(files: Sequence[str], folder: Path, name: str, compute: Callable[[], Any]) -> Any:
+    """Return the small JSON value that `compute` derives from `files`, which are below `folder`, using the cache."""
     text = functools.cache(lambda: json.dumps(compute()))
-    stored = kept(files, folder, (name, ".json"), lambda path: path.write_text(text()), Path.read_text)
+    stored = load_path(files, folder, (name, ".json"), lambda path: path.write_text(text()), Path.read_text)
     return json.loads(stored or text())
 
 
-def kept(
+def load_path(
     files: Sequence[str],
     folder: Path,
     name: tuple[str, str],
@@ -79,7 +79,7 @@ def kept(
         if (content := _read_whole(place / file, read)) is not None:
             return content
     is_closed = not folder.stat().st_mode & 0o200  # respected even for root, who could write to it
-    for place in places[is_closed:]:
+    for place in places[1:] if is_closed else places:
         with suppress(OSError), _lock(place):
             if (content := _read_whole(place / file, read)) is not None:  # another process was faster
                 return content
