@@ -190,9 +190,14 @@ def test_averaging_alone_decays_as_the_papers_constants_say(name: str, workers: 
     """The expected vectors converge at rate 1/chi1 for the baseline and at 1/sqrt(chi1 chi2) for A²CiD²."""
     spectrum = Spectrum.of(topology.build(name, workers))
     chi1, chi2 = spectrum.chi
-    assert stationary.averaging_decay(spectrum, Constants.baseline()) == pytest.approx(1 / chi1)
-    accelerated = stationary.averaging_decay(spectrum, Constants.accelerated(chi1, chi2))
-    assert accelerated == pytest.approx((chi1 * chi2) ** -0.5, rel=1e-6)
+
+    def compute_decay(constants: Constants) -> float:
+        _, averaging, mixing = stationary.build_event_matrices(constants, Problem(1.0))
+        drift = mixing - spectrum.values[1:, None, None] * np.outer(averaging, np.eye(len(averaging))[0])
+        return float(-2 * np.linalg.eigvals(drift).real.max())
+
+    assert compute_decay(Constants.baseline()) == pytest.approx(1 / chi1)
+    assert compute_decay(Constants.accelerated(chi1, chi2)) == pytest.approx((chi1 * chi2) ** -0.5, rel=1e-6)
 
 
 @pytest.mark.parametrize(("step", "ratio"), [(1e-4, 0.5), (1e-2, 1.4)])

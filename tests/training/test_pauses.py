@@ -223,7 +223,7 @@ def test_an_evaluation_that_the_deadline_cuts_short_is_repeated(cut, results, wh
 
     with monkeypatch.context() as patch:
         patch.setattr(GossipTraining, "measure", overrun)
-        patch.setattr(runner.loop, "GRACE", -1)
+        patch.setattr(runner.loop, "GRACE_SECONDS", -1)
         patch.setattr(pause.Pause, "threatens_evaluation", lambda _: True)
         saved = checkpoints.list_saved(train(results, deadline=1e12))[0]
     assert record.load_unfinished(saved).unfinished == f"epoch {[0, 2, 3.99][cut]} of 4"

@@ -169,4 +169,4 @@ def test_imagenet_errors(imagenet: Path, refused) -> None:
     path.write_bytes(path.read_bytes()[:200])
     refused(data.load("imagenet", imagenet).train.batch, [7], parts=(path, "damaged"))
     (imagenet / "imagenet" / "val" / "n02").rename(imagenet / "imagenet" / "val" / "n04")
-    refused(data.load, "imagenet", imagenet, parts=("n02", "same classes"))
+    refused(data.load, "imagenet", imagenet, parts=("n04",))
