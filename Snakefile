@@ -3,6 +3,7 @@
 Targets: `all` (default), `papers` (only their numbered tables and figures), a paper (`acid`), `claims`, a single table
 or figure (`acid_figure_5`), `report`, `wandb_report` and `snakemake_report`.
 `check` trains half an epoch at the paper's setting and compares it with the published curves (docs/check.md).
+Your own comparison of methods: `--config study=ours.yaml` (docs/studies.md).
 Only some runs: `--config cells="acid_table_4 workers=64"` (docs/cells.md); pausing: `hours=8` or `until=0.5` (epochs).
 Settings: `--config scale=reduced device=cuda wandb=online set="seeds=[0] acid.workers=[4,16]"`, see docs/settings.md.
 Another workflow can import this one as a `module`, with these settings as its `config`. Its folders are then set by
@@ -31,7 +32,7 @@ wildcard_constraints:
 rule all:
     input:
         lambda w: list_outputs("all"),
-        lambda w: list_table_of_runs(),
+        lambda w: rules.study.output if PLAN.study else list_table_of_runs(),
 
 
 for group in GROUPS:
@@ -48,6 +49,7 @@ include: "workflow/rules/train.smk"
 include: "workflow/rules/items.smk"
 include: "workflow/rules/report.smk"
 include: "workflow/rules/check.smk"
+include: "workflow/rules/study.smk"
 include: "workflow/rules/hooks.smk"
 
 

@@ -49,6 +49,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "names": {"nargs": "+", "metavar": "NAME", "help": "one or more names"},
     "selection": {"nargs": "*", "metavar": "ITEM|SETTING=VALUE", "help": "e.g. acid_table_4 workers=32,64 seed=0"},
     "words": {"nargs": argparse.REMAINDER, "help": "targets, --config KEY=VALUE, and other options of Snakemake"},
+    "file": {"metavar": "FILE", "help": "the study, a YAML file"},
     "configs": {"nargs": "*", "default": [], "type": Path, "metavar": "CONFIG", "help": "settings files, one per run"},
     "--scale": {"default": "quick", "help": "quick, reduced, photographs, gpu, paper (default: %(default)s)"},
     "--set": {**PAIRS, "help": "change settings of the scale, e.g. seeds=[0,1,2]"},
@@ -62,6 +63,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--json": {**FLAG, "help": "print JSON"},
     "--paper": {"metavar": "KEY", "help": "list only this paper's figures, tables and runs"},
     "--runs": {**MANY, "metavar": "ID", "help": "ids of runs in the plan, instead of config files"},
+    "--study": {"type": Path, "metavar": "FILE", "help": "the study whose plan has the --runs"},
     "--against": {"type": Path, "metavar": "FILE", "help": "compare the results with those in this table of runs"},
     "--restore": {**ZIP, "help": "create the records of the shipped runs, or the runs in a file of --out"},
     "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, from recorded or shipped runs"},
@@ -86,7 +88,7 @@ def read_plan(arguments: argparse.Namespace, only: Sequence[str] | None = None) 
     from unlocked.planning.config import read_runtime
     from unlocked.planning.plan import get_plan
 
-    return get_plan(arguments.scale, arguments.set, read_runtime(arguments.runtime), only)
+    return get_plan(arguments.scale, arguments.set, read_runtime(arguments.runtime), only, vars(arguments).get("study"))
 
 
 def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Sources:
@@ -169,6 +171,8 @@ def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
         raise SettingError("--change", arguments.change[0], "is for config files: runs of the plan take --set")
     if arguments.set and arguments.configs:
         raise SettingError("--set", arguments.set[0], "is for runs of the plan: config files take --change")
+    if arguments.study and arguments.configs:
+        raise SettingError("--study", str(arguments.study), "is for --runs: leave it out")
     if arguments.configs:
         from unlocked.planning.config import run_from_file
 
@@ -218,6 +222,13 @@ def reproduce(arguments: argparse.Namespace) -> None:
     from unlocked.workflow.reproduce import run_snakemake
 
     run_snakemake(arguments.words)
+
+
+def study(arguments: argparse.Namespace) -> None:
+    """Compare your methods as a file describes it: tune, train, and write a table and figures."""
+    from unlocked.workflow.reproduce import run_snakemake
+
+    run_snakemake([*arguments.words, "--config", f"study={arguments.file}"])
 
 
 def cells(arguments: argparse.Namespace) -> None:
@@ -391,13 +402,14 @@ RECORDED = f"{PLANNED} --results --figures"
 GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their options; a|b exclude each other
     "build and look": {
         reproduce: "words",
+        study: "file words",
         cells: f"selection {RECORDED} --json",
         report: f"{RECORDED} --gallery --out|--wandb --upload --dry-run",
         browse: RECORDED,
         claims: f"{RECORDED} --json --power",
     },
     "train and compare": {
-        train: f"configs|--runs {RECORDED} --change --items --again --alone --deadline",
+        train: f"configs|--runs {RECORDED} --study --change --items --again --alone --deadline",
         runs: f"{RECORDED} --out|--against|--restore --small",
         curves: f"selection {RECORDED} --out",
         evaluate: "run --results --runtime --json",

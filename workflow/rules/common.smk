@@ -78,7 +78,7 @@ def is_check():
 def read_check_setup():
     """Return the setup of the target `check`, which has its own scale, and defaults for what it trains."""
     with errors_as_one_line():
-        choose("scale", config.get("scale", "paper"), ["paper", "quick"])  # `quick` stands in the config file
+        choose("scale", config.get("scale", "paper"), ["paper"])
         return read_setup({**CHECK, **config, "scale": "paper"})
 
 
@@ -89,7 +89,11 @@ def get_setup():
 @cache
 def get_choice():
     """Return what this call trains and draws. Snakemake knows the targets once it has read the rules."""
-    runtime = get_setup().plan.runtime
+    return choose_for(get_setup())
+
+
+def choose_for(setup):
+    runtime = setup.plan.runtime
     cores = workflow.resource_settings.cores or 1
     at_once = max(1, cores // int(runtime.get("threads", 1)))
     if is_on_cluster():
@@ -97,13 +101,13 @@ def get_choice():
     elif runtime.get("device", "cpu") != "cpu":
         at_once = min(at_once, workflow.global_resources.get("gpu").value or at_once)
     with errors_as_one_line():
-        return choose_work(get_setup(), [*map(str, workflow.dag_settings.targets)], at_once, min(cores, os.cpu_count()))
+        return choose_work(setup, [*map(str, workflow.dag_settings.targets)], at_once, min(cores, os.cpu_count()))
 
 
 # Training
 
 
-def list_goals(names):
+def list_goals(names, choice=None):
     """Return the files that stand for runs: of those that the call trains, and of those that have a valid record.
 
     That is the record's summary, which `rule train` makes. A run that may pause has no summary yet, and one whose
@@ -112,12 +116,13 @@ def list_goals(names):
     setup = get_setup()
     catalogue = setup.catalogue
     kind = "check" if is_check() else "advance"
+    trained = (choice or get_choice()).runs
     goals = []
     for name in names:
         folder = catalogue.folder(name)
-        if name in get_choice().runs and (setup.pauses or (folder / "summary.json").is_file()):
+        if name in trained and (setup.pauses or (folder / "summary.json").is_file()):
             goals.append(f"{CALL_FOLDER}/{kind}/{folder.relative_to(RESULTS)}")
-        elif name in get_choice().runs or ((folder / "summary.json").is_file() and catalogue.is_valid(name)):
+        elif name in trained or ((folder / "summary.json").is_file() and catalogue.is_valid(name)):
             goals.append(str(folder / "summary.json"))
     return goals
 

@@ -39,16 +39,14 @@ def plan_additions(plan: Planned, text: str, known: list[str]) -> Iterator[tuple
 def _plan_addition(plan: Planned, selection: str, method: str) -> Addition:
     words = re.split(r"\s+(?![^\[]*\])", re.sub(r"\s*=\s*", "=", method))
     changes = flatten(config.from_dotlist(words))
-    for key, value in changes.items():
-        if key.partition(".")[0] in ("seed", "scale", "study", "runtime"):
-            raise SettingError(key, value, "cannot differ between the runs of a pair: give it before `with`, or apart")
+    refuse_unpaired(changes)
     cells = select_cells(plan, selection)
     runs = {}
     for selected in cells:
         if not selected.runs:
             raise SettingError("cells", selected.words, f"has no trainings here. {selected.cell.refusal}".strip())
         for name in selected.runs:
-            run = _change_run(plan, plan.possible_runs[name], changes)
+            run = change_run(plan, plan.possible_runs[name], changes)
             if run.id == name:
                 raise SettingError("with", method, f"changes nothing in {selected.words!r}: select other cells")
             runs[name] = plan.possible_runs.setdefault(run.id, run).id
@@ -58,7 +56,14 @@ def _plan_addition(plan: Planned, selection: str, method: str) -> Addition:
     return Addition(" ".join(words), ", ".join(" ".join(label.split()) for label, _ in looks), colour, places, runs)
 
 
-def _change_run(plan: Planned, run: Run, changes: Mapping[str, Any]) -> Run:
+def refuse_unpaired(changes: Mapping[str, Any]) -> None:
+    """Raise `SettingError` for a setting in which compared runs must agree, or that is not their own to choose."""
+    for key, value in changes.items():
+        if key.partition(".")[0] in ("seed", "scale", "study", "runtime") or key == "data.validation":
+            raise SettingError(key, value, "cannot differ between compared runs: set it for the whole comparison")
+
+
+def change_run(plan: Planned, run: Run, changes: Mapping[str, Any]) -> Run:
     """Return a run with some changes. Settings that only its new kind has are the scale's."""
     factory = plan.factories[run.paper]
     kept = flatten(run.settings())

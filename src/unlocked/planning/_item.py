@@ -89,6 +89,7 @@ class Item:
 
 class Planned(Protocol):
     scale: Scale
+    overrides: tuple[str, ...]
     items: dict[str, Item]
     possible_runs: dict[str, Run]
     factories: dict[str, RunFactory]

@@ -29,7 +29,7 @@ def describe_training(group: str, runs: Sequence[Run]) -> str:
     )
     nets = dict.fromkeys(networks.described(net.name, net.width) for run in runs if (net := run.network))
     shown = f": {'; '.join(nets)}" if len(nets) <= NETS else ""
-    return f"On {_describe_data(runs)}{instead}{shown}."
+    return f"On {describe_data(runs)}{instead}{shown}."
 
 
 def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale) -> str:
@@ -43,10 +43,10 @@ def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale)
     titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
     widths = [format_fraction(width) for width in sorted({net.width for net in nets})]
     width = f" at width {join_words(widths)}" * (widths != ["1"])
-    pairs = {(_describe_data([run]), epochs) for run in runs if (epochs := run.get("optim.epochs"))}
+    pairs = {(describe_data([run]), epochs) for run in runs if (epochs := run.get("optim.epochs"))}
     epochs = list(dict.fromkeys(epochs for _, epochs in sorted(pairs)))  # in the order of the data sets
     length = f"{join_words(f'{one:g}' for one in epochs)} epoch{'s' * (epochs != [1])}"
-    ours = f"{_describe_data(runs)}, {join_words(titles)}{width}, {length}"
+    ours = f"{describe_data(runs)}, {join_words(titles)}{width}, {length}"
     return f"Not the paper's setting: ours is {ours}; the paper's is {theirs}."
 
 
@@ -69,7 +69,8 @@ def _data_names(runs: Iterable[Run]) -> set[str]:
     return {data.name for run in runs if (data := run.data_set)}
 
 
-def _describe_data(runs: Iterable[Run]) -> str:
+def describe_data(runs: Iterable[Run]) -> str:
+    """Return the titles of the runs' data sets, each with what the runs change in it."""
     return join_words(sorted({_name_data(data) for run in runs if (data := run.data_set)}))
 
 

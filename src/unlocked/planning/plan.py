@@ -11,9 +11,10 @@ from __future__ import annotations
 import copy
 import functools
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
+from pathlib import Path
 from typing import Any
 
 from unlocked._utils import paths
@@ -25,8 +26,10 @@ from unlocked.papers.run import Run
 from unlocked.planning import _shipped, captions, chosen_rates, config, migrations, published
 from unlocked.planning._additions import plan_additions
 from unlocked.planning._item import Item as Item
+from unlocked.planning._selection import parse_words
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
 from unlocked.planning.schema import ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
+from unlocked.planning.study import Study, plan_study, read_study
 from unlocked.plugins import load_plugins
 from unlocked.settings import build, dotted, flatten, inside
 
@@ -62,10 +65,16 @@ def _insert_values(entry: Any, values: Mapping[str, Any]) -> Any:
     return CLAIM_VALUE.sub(lambda found: str(values[choose("values", found[1], values)]), entry)
 
 
+def _choose_item(name: str, names: Iterable[str]) -> str:
+    migrations.refuse_removed_item(name)
+    return choose("item", name, names)
+
+
 class Plan:
     """All figures, tables, claims and runs of a scale, or only the items in `only` with the runs that they need.
 
-    `overrides` are changes to the scale file (`key=value`), `runtime` says how runs are executed.
+    `overrides` are changes to the scale file (`key=value`), `runtime` says how runs are executed. With the file of a
+    `study`, the plan holds the runs of this study, and no items.
     """
 
     def __init__(
@@ -74,6 +83,7 @@ class Plan:
         overrides: Iterable[str] = (),
         runtime: Mapping[str, Any] | None = None,
         only: Iterable[str] | None = None,
+        study: Path | None = None,
     ) -> None:
         self.overrides = tuple(overrides)
         self.runtime = config.join_own_methods(runtime or {})
@@ -91,18 +101,26 @@ class Plan:
         for paper in PAPERS:
             self._check_thinning(paper, entries[paper])
         known = [f"{group}_{key}" for group, own in entries.items() for key in own]
-        only = None if only is None else list(only)
-        for name in only or ():
-            migrations.refuse_removed_item(name)
-        wanted = known if only is None else [choose("item", name, known) for name in only]
-        resolved = config.resolver(self.scale)
-        for group, own in entries.items():
-            if chosen := [key for key in own if f"{group}_{key}" in wanted]:
-                self._read_items(group, own, chosen, resolved)
+        self.study: Study | None = None
+        if study:
+            file = read_study(study)
+            self._add_items(entries, [choose("study.like", parse_words(file.like)[0][0], known)])
+            self.study = plan_study(self, study, file)
+            self.items = {}
+            self.runs = self.possible_runs = self.study.runs
+            return
+        self._add_items(entries, known if only is None else [_choose_item(name, known) for name in only])
         self._add_comparisons(known)
         self.runs = self._collect_runs()
         if only is None:
             self._tell_idle()
+
+    def _add_items(self, entries: Mapping[str, Mapping[str, Any]], names: Container[str]) -> None:
+        """Add the named items and their runs. `entries` are the files `items.yaml` by group."""
+        resolve = config.resolver(self.scale)
+        for group, of_group in entries.items():
+            if chosen := [key for key in of_group if f"{group}_{key}" in names]:
+                self._read_items(group, of_group, chosen, resolve)
 
     def _add_comparisons(self, known: list[str]) -> None:
         for name, addition in [*plan_additions(self, self.runtime.get("compare", ""), known)]:
@@ -361,8 +379,7 @@ class Plan:
 
     def item(self, name: str) -> Item:
         """Return the item with this name, e.g. `acid_figure_5`."""
-        migrations.refuse_removed_item(name)
-        return self.items[choose("item", name, self.items)]
+        return self.items[_choose_item(name, self.items)]
 
     @functools.cached_property
     def wanted_by(self) -> dict[str, list[Item]]:
@@ -386,7 +403,9 @@ class Plan:
         return {name: run for name, run in self.runs.items() if name not in asked}
 
     def items_of(self, run: str) -> list[str]:
-        """Return the names of the items that read a run."""
+        """Return the names of the items that read a run, or that of the study."""
+        if self.study:
+            return [f"study_{self.study.path.stem}"]
         return [item.name for item in self.wanted_by.get(run, ())]
 
     @property
@@ -448,9 +467,17 @@ def _plan_scale(shipped: str) -> dict[str, Item]:
 PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was preloaded with it
 
 
-def get_plan(scale: str, overrides: Iterable[str], runtime: Mapping[str, Any], only: Iterable[str] | None) -> Plan:
+def get_plan(
+    scale: str,
+    overrides: Iterable[str],
+    runtime: Mapping[str, Any],
+    only: Iterable[str] | None,
+    study: Path | None = None,
+) -> Plan:
     """Return the preloaded plan if it has these settings (it may hold more than `only`), else a new `Plan`."""
     load_plugins(config.join_own_methods(runtime).get("plugins", ""))
     wanted = scale, tuple(overrides), dict(runtime)
-    known = (plan for plan in PRELOADED if (plan.scale.name, plan.overrides, plan.runtime) == wanted)
-    return next(known, None) or Plan(*wanted, only)
+    for plan in PRELOADED:
+        if (plan.scale.name, plan.overrides, plan.runtime) == wanted and (plan.study and plan.study.path) == study:
+            return plan
+    return Plan(*wanted, only, study)

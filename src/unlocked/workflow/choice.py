@@ -19,9 +19,11 @@ from unlocked.papers.forward_gradient import plotted
 from unlocked.planning import _shipped
 from unlocked.planning._selection import Selected, note_unmatched, select_cells
 from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
+from unlocked.planning.study import Study
 from unlocked.settings import flatten
 from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
 from unlocked.store.checkpoints import explain_unused
+from unlocked.store.migrations import read_summary
 from unlocked.vision import data
 from unlocked.workflow.setup import Setup
 
@@ -67,6 +69,8 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
     if plan.only_shipped:
         return Choice({}, _list_shipped(plan, catalogue))
     _refuse_targets(setup, targets)
+    if plan.study:
+        return _choose_for_study(setup, plan.study, at_once)
     scope = list({item.name: item for target in targets or ["all"] for item in list_items(plan, target)}.values())
     selected = _select(setup, scope) if settings.cells else []
     if "check" in targets:
@@ -87,6 +91,44 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
         later = f"; {len(waiting) - len(runs)} more are left for the next call" if len(waiting) > len(runs) else ""
         notes.append(f"{plural(len(runs), 'run')} to train, {at_once} at a time: roughly {human_time(duration)}{later}")
     return Choice(runs, _list_drawn(catalogue, scope, cells, runs), selected, threads, notes, is_exact)
+
+
+def list_chosen_runs(setup: Setup) -> list[str]:
+    """Return the runs of a study that count, as far as its finished tuning has chosen them, seed after seed."""
+    assert setup.plan.study
+    accuracies = _read_accuracies(setup.catalogue, setup.plan.study.trials)
+    chosen = filter(None, (arm.choose(accuracies) for arm in setup.plan.study.arms))
+    return [name for names in zip(*(candidate.runs for candidate in chosen), strict=True) for name in names]
+
+
+def _read_accuracies(catalogue: Catalogue, names: Sequence[str]) -> dict[str, float]:
+    """Return the final accuracy of each run that has a valid record, in percent; NaN if it diverged."""
+    summaries = {name: read_summary(catalogue.folder(name)) for name in filter(catalogue.is_valid, names)}
+    return {
+        name: 100 * summary["metrics"]["test_accuracy"] if summary["status"] == "completed" else math.nan
+        for name, summary in summaries.items()
+    }
+
+
+def _choose_for_study(setup: Setup, study: Study, at_once: int) -> Choice:
+    """Return the trials and the chosen runs that are due. The cost includes the runs that are yet to be chosen."""
+    catalogue = setup.catalogue
+    wanted = [*study.trials, *list_chosen_runs(setup)]
+    waiting = _drop_done(setup, (), {*wanted})
+    waiting.sort(key=lambda name: (not catalogue.find_checkpoint(name), wanted.index(name)))
+    seconds = {name: catalogue.estimate_seconds(name) for name in waiting}
+    runs, _ = _fit_budget(seconds, setup.settings.hours, at_once)
+    accuracies = _read_accuracies(catalogue, study.trials)
+    untuned = [arm for arm in study.arms if not arm.is_tuned(accuracies)]
+    for name in (name for arm in untuned for name in arm.candidates[0].runs if not catalogue.is_valid(name)):
+        seconds[name] = catalogue.estimate_seconds(name)
+    notes = _note_trainings(setup, runs)
+    if runs:
+        trials = len(seconds.keys() & study.trials)
+        duration = human_time(_fit_budget(seconds, None, at_once)[1])
+        counts = f"{plural(trials, 'run')} to tune and {len(seconds) - trials} to compare"
+        notes.append(f"{study.path} needs {counts}, {at_once} at a time: roughly {duration}")
+    return Choice(runs, [], notes=notes)
 
 
 def list_waiting(setup: Setup) -> set[str]:
@@ -116,6 +158,8 @@ def _refuse_targets(setup: Setup, targets: Collection[str]) -> None:
     if "check" in targets and len(targets) > 1:
         raise SettingError("target", "check", "has settings of its own: build other targets in another call")
     for target in targets:
+        if setup.plan.study and target != "all" and target in (*OF_EVERYTHING, *GROUPS, "check"):
+            raise SettingError("target", target, "is one of the papers': a study needs no target")
         if setup.pauses and target.endswith("summary.json"):
             raise SettingError("target", target, "is left only by a run that does not pause: select it by `cells`")
 

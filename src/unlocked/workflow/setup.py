@@ -18,6 +18,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning import config, published
 from unlocked.planning._shipped import OWN, is_shipped
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.study import read_study
 from unlocked.settings import Settings, build, dotted, setting
 from unlocked.store.catalogue import Catalogue
 from unlocked.store.integrity import refuse_impossible
@@ -44,6 +45,7 @@ class WorkflowSettings(Settings):
     cells: str = setting(
         "", "train only these cells, e.g. 'forward_gradient_table_8 model.width=0.5'; `;` separates selections"
     )
+    study: str = setting("", "a file that describes your own comparison of methods, to build in place of the papers")
     hours: float | None = setting(None, "trainings pause after this time, and the next call goes on", above=0, most=1e6)
     again: bool = setting(False, "whether to train runs that are shipped or packed, and have no record here")
 
@@ -77,6 +79,8 @@ class Setup:
         """Return the settings as options of the `unlocked` command, `without` some of the runtime settings."""
         runtime = {key: value for key, value in self.plan.runtime.items() if key not in without}
         words = ["--scale", self.plan.scale.name, "--results", str(self.results)]
+        if self.plan.study:
+            words += ["--study", str(self.plan.study.path)]
         if self.plan.overrides:
             words += ["--set", *self.plan.overrides]
         if runtime:
@@ -109,6 +113,9 @@ class Setup:
 def read_setup(values: Mapping[str, Any]) -> Setup:
     """Return the setup for Snakemake's `config`. Raises an error of one line for a setting that cannot work."""
     values = {key: TRUTH.get(value, value) if isinstance(value, str) else value for key, value in values.items()}
+    study = Path(str(values["study"])) if "study" in values else None
+    if study:
+        values = _add_study(values, study)
     runtime = {key: value for key, value in values.items() if key not in dotted(WorkflowSettings)}
     known = sorted(dotted(WorkflowSettings) | dotted(config.OwnMethods) | config.runtime_names(*PAPERS))
     for key in runtime:
@@ -122,13 +129,23 @@ def read_setup(values: Mapping[str, Any]) -> Setup:
     figures = Path(settings.figures)
     refuse_impossible(results)
     refuse_impossible(figures)
-    plan = Plan(settings.scale, settings.set, runtime)
+    plan = Plan(settings.scale, settings.set, runtime, study=study)
     setup = Setup(settings, plan, figures, Catalogue(plan, results, figures))
     if plan.only_shipped and (setup.is_limited or settings.again):
         raise SettingError("reuse", "shipped", "trains nothing: leave it out, shipped runs count without it")
     if setup.is_limited and "figures" not in values and is_shipped(figures, plan.scale):
         return replace(setup, figures=results / OWN)  # so that git can still update the shipped files
     return setup
+
+
+def _add_study(values: Mapping[str, Any], path: Path) -> dict[str, Any]:
+    """Return Snakemake's `config` with what a study's file says. It uses no shipped runs, whose data may differ."""
+    file = read_study(path)
+    for key, value in values.items():
+        if key in ("cells", "compare") or (key, value) in (("reuse", "shipped"), ("again", False)):
+            raise SettingError(key, value, "is for the papers' tables and figures, not for a study")
+    plugins = [*file.plugins, *filter(None, [config.join_own_methods(values).get("plugins")])]
+    return {"scale": file.scale, "figures": str(path.with_suffix("")), **values, "plugins": plugins, "again": True}
 
 
 def _read_settings(given: dict[str, Any]) -> WorkflowSettings:

@@ -1,0 +1,12 @@
+# A study of a gossip rule: `unlocked study gossip_study.yaml`. See docs/studies.md.
+plugins: [my_momentum.py]
+like: acid_table_4 method=acid graph=ring workers=16
+scale: quick
+settings: { optim.epochs: 10 }
+methods:
+  A²CiD²: {}
+  all-reduce: { method: allreduce }
+  quasi-global (ours): { method: quasi_global, optim.momentum: 0 }
+vary: { workers: [8, 32] }
+tune: { optim.lr: [0.04, 0.2, 1.0] }
+seeds: [0, 1, 2]

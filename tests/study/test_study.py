@@ -1,0 +1,246 @@
+"""Tests studies: their files, the fairness of their tuning, their tables, and whole calls from an empty folder."""
+
+import json
+import math
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+import scipy.stats
+import yaml
+from PIL import Image
+
+import flow
+from fakes import fake_record, wandb_here
+from unlocked.errors import SettingError
+from unlocked.items.frames import Frames
+from unlocked.report.sources import Sources
+from unlocked.report.study import Results, write_results
+from unlocked.store import record
+from unlocked.tracking.study import upload_report
+from unlocked.workflow.choice import choose_work
+from unlocked.workflow.setup import read_setup
+
+GOSSIP = {
+    "like": "acid_table_4 method=acid graph=ring workers=16",
+    "settings": {"optim.epochs": 1, "evaluation.points": 2, "workers": 4},
+    "methods": {"theirs": {}, "ours": {"method": "baseline"}},
+    "tune": {"optim.lr": [0.01, 0.1, 1.0]},
+    "seeds": [0, 1, 2],
+}
+ODD_NAMES = ["=1+1", "_50% $x^$ & <b>|", r"[a](b) \input{c}"]
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def set_up(study, **config):
+    Path("mine.yaml").write_text(yaml.safe_dump(study, sort_keys=False))
+    return read_setup({"study": "mine.yaml", **config})
+
+
+def call(*words):
+    done = flow.finish([sys.executable, "-m", "unlocked", "study", *words, "--cores", "2"], Path.cwd())
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def load_runs():
+    return record.to_frames(record.load(path.parent) for path in Path("results").glob("*/*/*/summary.json")).runs
+
+
+def compile_page(folder):
+    """Return the text of a study's page, or None without LaTeX."""
+    if not (shutil.which("pdflatex") and shutil.which("pdftotext")):
+        return None
+    subprocess.run(["pdflatex", "-halt-on-error", "page"], cwd=folder, check=True, capture_output=True)
+    return subprocess.check_output(["pdftotext", "-layout", "page.pdf", "-"], cwd=folder, text=True)
+
+
+def invent_results(study, measure):
+    """Return the results of all runs, whose accuracies are `measure(run)`; NaN diverges, and None is unfinished."""
+    values = {name: value for name, run in study.runs.items() if (value := measure(run)) is not None}
+    runs = pd.DataFrame({"test_accuracy": pd.Series(values, dtype=float)})
+    history = runs.rename_axis("run").reset_index().melt("run", var_name="metric").assign(step=1, epoch=1.0, index=-1)
+    return Results(study, Frames(runs.assign(diverged=runs["test_accuracy"].isna()), history))
+
+
+@pytest.mark.parametrize(
+    ("mistake", "named"),
+    [
+        ({"sedes": [0]}, "sedes"),
+        ({"like": "acid_table_44"}, "like"),
+        ({"like": "acid_table_4 method=acid"}, "like"),
+        ({"like": "acid_table_4 workers=17"}, "workers"),
+        ({"scale": "huge"}, "scale"),
+        ({"plugins": ["absent.py"]}, "absent.py"),
+        ({"methods": {}}, "methods"),
+        ({"methods": {True: {}}}, "methods"),
+        ({"methods": {"ours": "baseline"}}, "methods.ours"),
+        ({"methods": {"ours": {"method": "mine"}}}, "methods.ours.method"),
+        ({"methods": {"theirs": {}, "ours": {"method": "acid"}}}, "methods.ours"),
+        ({"methods": {"ours": {"optim.lr": 0.3}}}, "methods.ours.optim.lr"),
+        ({"methods": {"ours": {"seed": 3}}}, "methods.ours.seed"),
+        ({"baseline": "best"}, "baseline"),
+        ({"settings": {"optim.epoch": 1}}, "optim.epoch"),
+        ({"settings": {"data.validation": 0.1}}, "data.validation"),
+        ({"vary": {"rate": [1, 2], "strength": [1, 2]}}, "vary"),
+        ({"vary": {"workers": [4, 8]}}, "workers"),
+        ({"tune": {"optim.lr": 0.1}}, "tune.optim.lr"),
+        ({"tune": {"optim.lr": [0.1, "1e-1"]}}, "tune.optim.lr"),
+        ({"tune": {"optim.lr": [0.1, -1]}}, "tune.optim.lr"),
+        ({"tune": {"strength": [0.5, 1]}}, "strength"),
+        ({"tune": {}, "validation": 0.1}, "validation"),
+        ({"validation": 0.999}, "batch_size"),
+        ({"seeds": [0, 0]}, "seeds"),
+        ({"seeds": [0, 100]}, "tuning_seeds"),
+    ],
+)
+def test_a_mistake_gets_one_line(mistake, named):
+    with pytest.raises(SettingError, match=re.escape(named)) as refusal:
+        set_up(GOSSIP | mistake)
+    assert "\n" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("config", [{"cells": "acid_table_4"}, {"reuse": "shipped"}, {"again": False}])
+def test_no_setting_of_the_papers_is_ignored(config):
+    with pytest.raises(SettingError, match=next(iter(config))):
+        set_up(GOSSIP, **config)
+
+
+def test_the_command_line_comes_before_the_file():
+    study = set_up(GOSSIP | {"scale": "reduced"}, scale="quick", set="seeds=[7]").plan.study
+    assert {(run.scale, run.seed) for run in study.runs.values()} == {("quick", 7), ("quick", 100)}
+
+
+def test_a_method_that_lacks_the_varied_setting_is_trained_once():
+    study = set_up(GOSSIP | {"methods": {"a": {"method": "allreduce"}, "b": {}}, "vary": {"rate": [1, 2]}}).plan.study
+    runs = {(arm.method, arm.column): arm.candidates for arm in study.arms}
+    assert runs["a", 1] == runs["a", 2]
+    assert runs["b", 1] != runs["b", 2]
+
+
+def test_the_validation_set_chooses_and_seeds_are_paired():
+    validation = {"acid": {0.01: 0.5, 0.1: 0.7, 1.0: math.nan}, "baseline": {0.01: 0.8, 0.1: 0.7, 1.0: 0.6}}
+    tested = {"acid": [0.50, 0.70, 0.90], "baseline": [0.52, 0.71, 0.93]}
+
+    def measure(run):
+        if run.data.validation:
+            return validation[run.method][run.optim.lr]
+        return 1.0 if run.optim.lr == 1 else tested[run.method][run.seed]  # the test set prefers another rate
+
+    theirs, ours = invent_results(set_up(GOSSIP).plan.study, measure).numbers.to_dict("records")
+    assert [(row["optim.lr"], row["optim.lr at edge"]) for row in (theirs, ours)] == [(0.1, False), (0.01, True)]
+    assert (theirs["test_accuracy"], theirs["deviation"]) == pytest.approx((70, 20))
+    interval = scipy.stats.ttest_rel(tested["baseline"], tested["acid"]).confidence_interval()
+    assert (ours["difference_low"], ours["difference_high"]) == pytest.approx(100 * np.array(interval))
+
+
+def test_odd_names_and_lost_runs_are_shown_as_they_are():
+    def measure(run):
+        if run.method == "allreduce":
+            return math.nan if run.optim.momentum or run.workers == 4 else None
+        return math.nan if (run.method, run.seed) == ("baseline", 1) else 0.5 + run.seed / 1000
+
+    methods = dict(zip(ODD_NAMES, ({}, {"method": "baseline"}, {"method": "allreduce"}), strict=True))
+    tune = {"optim.lr": [0.1, 0.01], "optim.momentum": [0, 0.9]}
+    study = set_up(GOSSIP | {"methods": methods, "settings": {}, "vary": {"workers": [4, 8]}, "tune": tune}).plan.study
+    results = invent_results(study, measure)
+    _, partly, never = results.tabulate()["blocks"]["test accuracy (%)"]
+    assert "2 of 3" in partly[1]
+    assert never[1:] == ["diverged", "unfinished"]
+    write_results(results, Path("out"))
+    assert [name.lstrip("'") for name in pd.read_csv("out/table.csv")["method"][:3]] == ODD_NAMES
+    assert '"=' not in Path("out/table.csv").read_text()
+    rows = [line for line in Path("out/table.md").read_text().splitlines() if line.startswith("|")]
+    assert {len(re.findall(r"(?<!\\)\|", row)) for row in rows} == {4}
+    assert not re.search(r"<b>|\]\(", "".join(rows))
+    if page := compile_page("out"):
+        assert page.count("[a](b)") >= 5  # in the table and both legends
+
+
+def test_the_report_is_uploaded_with_its_runs(monkeypatch, tmp_path):
+    setup = set_up(GOSSIP | {"tune": {"optim.lr": [0.1]}, "seeds": [0]}, wandb_entity="team")
+    study = setup.plan.study
+    for run in study.runs.values():
+        fake_record(run, setup.results, ["test_accuracy"])
+    sources = Sources(setup.plan, setup.results, setup.figures)
+    with wandb_here(monkeypatch, tmp_path) as server:
+        upload_report(Results(study, sources.frames), "the table", sources)
+    (report,) = server.saved.values()
+    grids = [block["metadata"] for block in json.loads(report["spec"])["blocks"] if block["type"] == "panel-grid"]
+    shown = [name for grid in grids for runs in grid["runSets"] for name in runs["filters"]["filters"][0]["value"]]
+    assert sorted(shown) == sorted(study.runs) == sorted(run["displayName"] for run in server.runs.values())
+
+
+@pytest.mark.slow
+def test_a_guess_on_own_images():
+    for number, pixels in enumerate(np.random.default_rng(0).integers(0, 128, (80, 8, 8, 3), np.uint8)):
+        path = Path(f"data/pets/class{number % 2}/{number}.png")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        Image.fromarray(pixels + np.uint8(number % 2 * 100)).save(path)
+    Path("paper").mkdir()
+    shutil.copy(flow.ROOT / "examples" / "my_guess.py", "paper")
+    study = yaml.safe_load((flow.ROOT / "examples" / "guess_study.yaml").read_text())
+    study["methods"] = {"local": {}, "ours": {"guess": "sparse"}}
+    study["settings"] = {"data": {"name": "folder:pets", "size": 8}, "optim.batch_size": 16, "evaluation.points": 1}
+    study["settings"] |= {"optim.epochs": 1, "measure.batches": 0}
+    Path("paper/mine.yaml").write_text(yaml.safe_dump(study | {"tune": {"optim.lr": [0.001, 0.05]}, "seeds": [0]}))
+    call("paper/mine.yaml", "--config", "wandb=disabled")
+    runs = load_runs()
+    counted = runs[runs["data.validation"].isna()].set_index("guess")
+    table = pd.read_csv("paper/mine/table.csv")
+    assert len(runs) == 6
+    assert table["test_accuracy"].tolist() == pytest.approx(100 * counted["test_accuracy"][["local", "sparse"]])
+    compile_page("paper/mine")
+
+
+@pytest.mark.slow
+def test_a_gossip_rule_and_what_is_added_later():
+    study = GOSSIP | {"tune": {"optim.lr": [0.003, 0.3]}, "seeds": [0, 1]}
+    set_up(study)
+    call("mine.yaml", "--config", "wandb=disabled")
+    runs = load_runs()
+    trials = runs[runs["data.validation"].notna()]
+    best = trials.loc[trials.groupby("method")["test_accuracy"].idxmax(), "optim.lr"].tolist()
+    assert {*trials["seed"]} == {100}
+    assert pd.read_csv("mine/table.csv")["optim.lr"].tolist() == best == [0.3, 0.3]
+    assert runs.drop(trials.index)["optim.lr"].tolist() == [0.3] * 4
+
+    def list_new(changes):
+        setup = set_up(study | changes)
+        return [(run.method, run.seed) for run in map(setup.plan.runs.get, choose_work(setup).runs)]
+
+    assert list_new({}) == []
+    assert list_new({"seeds": [0, 1, 2]}) == [("acid", 2), ("baseline", 2)]
+    assert list_new({"methods": study["methods"] | {"new": {"method": "allreduce"}}}) == [("allreduce", 100)] * 2
+
+
+@pytest.mark.long
+def test_a_paused_study_goes_on():
+    set_up(GOSSIP | {"tune": {"optim.lr": [0.003, 0.3]}, "seeds": [0]})
+    call("mine.yaml", "--config", "wandb=disabled", "until=0.5")
+    assert pd.read_csv("mine/table.csv")["seeds"].tolist() == [0, 0]
+    compile_page("mine")
+    call("mine.yaml", "--config", "wandb=disabled", "hours=1")
+    assert pd.read_csv("mine/table.csv")["seeds"].tolist() == [1, 1]
+    assert len(load_runs()) == 6
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["guess_study", "gossip_study"])
+def test_the_examples_of_the_manual(name):
+    shutil.copytree(flow.ROOT / "examples", ".", dirs_exist_ok=True)
+    _, example = Path(f"{name}.yaml").read_text().split("\n", 1)
+    assert example in (flow.ROOT / "docs" / "studies.md").read_text()
+    call(f"{name}.yaml")
+    assert {*pd.read_csv(f"{name}/table.csv")["seeds"]} == {3}
+    assert Path(name, "wandb_report.json").is_file()
+    assert "(ours)" in (compile_page(name) or "(ours)")
