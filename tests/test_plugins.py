@@ -26,9 +26,9 @@ from unlocked.gossip.schedule import levels
 from unlocked.items import latex
 from unlocked.papers.acid import common
 from unlocked.planning import config
-from unlocked.planning._selection import select_cells
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
+from unlocked.planning.selection import select_cells
 from unlocked.store import integrity, record
 from unlocked.training import runner
 from unlocked.vision import auxiliary, blocks, models, networks  # noqa: F401 - their registries are restored

@@ -4,7 +4,7 @@ import pytest
 
 from pretended_gpus import pretended_gpus
 from unlocked.errors import SettingError
-from unlocked.planning import _shipped, config, resources
+from unlocked.planning import config, resources, shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
 from unlocked.report.sources import Sources, read_runs
@@ -19,7 +19,7 @@ def test_the_table_names_the_gpu_and_its_time_is_not_the_cpus(tiny_run, results,
         runner.train([run := tiny_run(ON_GPU)], results)
     table = runs_table.write(Sources(Plan("quick", only=[]), results, tmp_path), tmp_path / "mine.csv")
     assert read_runs(table)["device"].tolist() == ["pretended"]
-    assert _shipped.read_seconds(table) == {run.id: 0}
+    assert shipped_files.read_seconds(table) == {run.id: 0}
 
 
 def test_memory_is_checked_where_the_workers_are(monkeypatch):

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 import torch
 
-from unlocked.planning import _shipped
+from unlocked.planning import shipped_files
 from unlocked.planning.config import ROOT
 from unlocked.record import load_model
 from unlocked.report import _full_size
@@ -26,7 +26,7 @@ def test_it_is_the_published_cell_with_nothing_changed(full):
 
 
 def test_the_shipped_weights_are_those_of_the_shown_run_in_half_precision(full, tmp_path):
-    pack = _shipped.WEIGHTS / "paper.zip"
+    pack = shipped_files.WEIGHTS / "paper.zip"
     assert pack.stat().st_size < 6e6
     assert travel.restore_runs(pack, tmp_path) == {full.record.run_id: travel.RESTORED}
     (one,) = archive.read_as_trained(pack, tmp_path)

@@ -15,7 +15,7 @@ from scales import read_plan
 from unlocked import revision
 from unlocked.errors import DataError
 from unlocked.items import output
-from unlocked.planning import _shipped
+from unlocked.planning import shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.report import build as builds
 from unlocked.report import redraw, runs_table
@@ -134,7 +134,9 @@ def test_a_shipped_scale_is_drawn_without_training(scale, monkeypatch):
 
 def test_runs_without_histories_are_trained_for_a_changed_figure():
     setup = read_setup({"scale": "reduced", "set": "seeds=[0]"})
-    packed = set().union(*map(_shipped.read_packed_ids, _shipped.list_packs(FIGURES / "reduced" / "runs.csv")))
+    packed = set().union(
+        *map(shipped_files.read_packed_ids, shipped_files.list_packs(FIGURES / "reduced" / "runs.csv"))
+    )
     needed = {name for item in setup.plan.default_items.values() if not item.cells for name in item.runs}
     assert choose_work(setup).runs.keys() >= needed - packed != set()
 

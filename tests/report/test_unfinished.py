@@ -9,10 +9,10 @@ import pytest
 
 from comparison import of_other_code
 from unlocked import cli
-from unlocked.planning import _shipped
-from unlocked.planning._selection import select_cells
-from unlocked.planning._shipped import read_packed_ids
+from unlocked.planning import shipped_files
 from unlocked.planning.plan import Plan
+from unlocked.planning.selection import select_cells
+from unlocked.planning.shipped_files import read_packed_ids
 from unlocked.report import _cells, build, gallery, html, runs_table
 from unlocked.report.sources import FIGURES, Sources, show
 from unlocked.store.catalogue import Catalogue
@@ -113,7 +113,7 @@ def test_an_item_that_waits_for_runs_says_so(sources, name):
 
 
 def test_shipping_adds_files_and_rewrites_no_archive(sources, runs, monkeypatch, tmp_path):
-    monkeypatch.setattr(_shipped, "PARTIAL", sources.figures)
+    monkeypatch.setattr(shipped_files, "PARTIAL", sources.figures)
     table = runs_table.write(sources, sources.table_of_runs)
     first = sources.shipped_runs.read_bytes()
     assert b"checkpoint" not in first

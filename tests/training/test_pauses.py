@@ -14,7 +14,7 @@ from comparison import assert_same_record
 from unlocked import cli, revision
 from unlocked.errors import DataError
 from unlocked.papers.acid.training import GossipTraining
-from unlocked.planning import _shipped, config
+from unlocked.planning import config, shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.record import load_model
 from unlocked.report import runs_table
@@ -282,7 +282,7 @@ def test_the_weights_give_the_recorded_test_also_in_half_precision(kind, whole, 
 
 
 def test_a_shipped_state_can_be_finished_and_shipped_weights_are_found(tmp_path, at, monkeypatch, capsys):
-    monkeypatch.setattr(_shipped, "WEIGHTS", tmp_path / "weights")
+    monkeypatch.setattr(shipped_files, "WEIGHTS", tmp_path / "weights")
     pack = tmp_path / "weights" / "quick.zip"
     name = train(tmp_path / "here", "forward", until=2).name
     runs_table.write(at(tmp_path / "here"), pack, small=True)

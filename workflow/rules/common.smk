@@ -28,7 +28,7 @@ with errors_as_one_line():
 
     from unlocked import revision
     from unlocked.papers import PAPERS
-    from unlocked.planning._shipped import OWN
+    from unlocked.planning.shipped_files import OWN
     from unlocked.planning.resources import estimate_job
     from unlocked.workflow.choice import GROUPS, can_use_threads, choose_work, list_items, list_waiting
     from unlocked.workflow.setup import read_setup

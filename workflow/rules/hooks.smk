@@ -7,7 +7,7 @@ import tempfile
 import threading
 
 from unlocked._utils.console import say
-from unlocked.planning._selection import select_cells
+from unlocked.planning.selection import select_cells
 from unlocked.store.catalogue import Catalogue
 from unlocked.store.integrity import closest_existing
 from unlocked.training.cards import SLOTS

@@ -23,12 +23,12 @@ from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import _shipped, captions, chosen_rates, config, migrations, published
-from unlocked.planning._additions import plan_additions
-from unlocked.planning._item import Item as Item
-from unlocked.planning._selection import parse_words
+from unlocked.planning import captions, chosen_rates, config, migrations, published, shipped_files
+from unlocked.planning.additions import plan_additions
 from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
+from unlocked.planning.item import Item as Item
 from unlocked.planning.schema import ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
+from unlocked.planning.selection import parse_words
 from unlocked.planning.study import Study, plan_study, read_study
 from unlocked.plugins import load_plugins
 from unlocked.settings import build, dotted, flatten, inside
@@ -95,7 +95,9 @@ class Plan:
         self._ids: dict[tuple[Any, ...], str] = {}  # run ids by paper and grid point
         self.factories = {key: self._base(key) for key in PAPERS}
         if shipped := self.scale.head.shipped:
-            choose("shipped", shipped, sorted(path.parent.name for path in paths.FIGURES.glob(f"*/{_shipped.TABLE}")))
+            choose(
+                "shipped", shipped, sorted(path.parent.name for path in paths.FIGURES.glob(f"*/{shipped_files.TABLE}"))
+            )
         entries = {group: read_yaml(CONFIGS / group / "items.yaml") for group in (*PAPERS, CLAIMS)}
         self._refuse_unknown(entries)
         for paper in PAPERS:
@@ -297,7 +299,7 @@ class Plan:
         """Yield the runs of an item's cells and curves that are trained by default, besides its `needs`."""
         shipped = self._find_shipped(item.paper)
         if shipped and self._is_unchanged:
-            yield from _shipped.read_seconds(paths.FIGURES / shipped / _shipped.TABLE)
+            yield from shipped_files.read_seconds(paths.FIGURES / shipped / shipped_files.TABLE)
         elif not item.config.needs or (shipped and item.config.needs == _plan_scale(shipped)[item.name].config.needs):
             for cell in item.experiments:
                 yield from cell.possible[: self._count_seeds(item.paper, cell)]

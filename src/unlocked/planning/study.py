@@ -16,10 +16,10 @@ from typing import Any
 
 from unlocked.errors import SettingError, choose
 from unlocked.papers.run import Run
-from unlocked.planning._additions import change_run, refuse_unpaired
-from unlocked.planning._item import Planned
-from unlocked.planning._selection import Selected, parse_words, select_cells
+from unlocked.planning.additions import change_run, refuse_unpaired
+from unlocked.planning.item import Planned
 from unlocked.planning.schema import expand_grid
+from unlocked.planning.selection import Selected, parse_words, select_cells
 from unlocked.planning.yaml_reader import read_yaml
 from unlocked.settings import NUMBER, Settings, build, flatten, inside, setting
 

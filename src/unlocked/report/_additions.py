@@ -26,9 +26,9 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Figure
 from unlocked.items.table import ADDED, NONE, OURS, Table
-from unlocked.planning._item import Addition
-from unlocked.planning._selection import Selected
+from unlocked.planning.item import Addition
 from unlocked.planning.plan import Item
+from unlocked.planning.selection import Selected
 from unlocked.report.sources import Sources
 
 _COLOURS = ("#7B3294", "#01665E", "#8C510A", "#C51B7D")  # none is that of a method of the papers

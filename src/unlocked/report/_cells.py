@@ -19,9 +19,9 @@ from unlocked.items.context import Context, data_titles
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, Row
 from unlocked.planning import captions
-from unlocked.planning._selection import Selected, note_unmatched, select_cells
-from unlocked.planning._shipped import OWN
 from unlocked.planning.plan import Item
+from unlocked.planning.selection import Selected, note_unmatched, select_cells
+from unlocked.planning.shipped_files import OWN
 from unlocked.report import build
 from unlocked.report.sources import Sources
 

@@ -14,7 +14,7 @@ from unlocked.papers.forward_gradient import _curves, _distances
 from unlocked.papers.forward_gradient._distances import AGREES, DIFFERS, NOT_JUDGED, TOLERANCE
 from unlocked.papers.forward_gradient.plotted import FIGURES, has_papers_size
 from unlocked.papers.run import Run
-from unlocked.planning import _shipped
+from unlocked.planning import shipped_files
 from unlocked.report.sources import read_runs
 from unlocked.settings import flatten
 from unlocked.store import archive
@@ -35,11 +35,13 @@ def is_published(run: Run, items: Iterable[str]) -> bool:
 @functools.cache
 def load_shipped(also: str = "") -> list[Record]:
     """Return the shipped runs whose curves the paper plots, and `also` those of another item."""
-    table = _shipped.PARTIAL / "paper" / _shipped.TABLE
+    table = shipped_files.PARTIAL / "paper" / shipped_files.TABLE
     if not table.is_file():
         return []
     readers = read_runs(table)["items"].fillna("").str.split()
-    packed = {one.run_id: one for pack in _shipped.list_packs(table) for one in archive.read_as_trained(pack, Path())}
+    packed = {
+        one.run_id: one for pack in shipped_files.list_packs(table) for one in archive.read_as_trained(pack, Path())
+    }
     found = [packed[name] for name, items in readers.items() if also in items or is_published(packed[name].run, items)]
     return sorted(found, key=lambda one: NETWORKS[one.run["model.name"]].blocks)
 

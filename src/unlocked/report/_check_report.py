@@ -13,7 +13,7 @@ from unlocked.items.table import NONE
 from unlocked.papers.forward_gradient import _curves, _distances
 from unlocked.papers.forward_gradient.items._first_steps import draw_first_steps, list_points, name_method
 from unlocked.papers.forward_gradient.plotted import FIGURES
-from unlocked.planning._selection import parse_words, select_cells
+from unlocked.planning.selection import parse_words, select_cells
 from unlocked.report import _check
 from unlocked.report.markdown import format_table
 from unlocked.report.sources import Sources

@@ -10,8 +10,8 @@ import pandas as pd
 from unlocked.items import style
 from unlocked.items.cell import TableCell
 from unlocked.items.output import Canvas
-from unlocked.planning._shipped import PARTIAL
 from unlocked.planning.plan import Plan
+from unlocked.planning.shipped_files import PARTIAL
 from unlocked.report._check import load_shipped
 from unlocked.store.record import Record
 

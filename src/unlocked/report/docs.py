@@ -20,8 +20,8 @@ from unlocked._utils import paths
 from unlocked.errors import DataError
 from unlocked.items.output import Canvas, draw_picture, write_text
 from unlocked.papers.forward_gradient.items._first_steps import draw_first_steps, list_points
-from unlocked.planning._shipped import PARTIAL, TABLE
 from unlocked.planning.plan import Plan
+from unlocked.planning.shipped_files import PARTIAL, TABLE
 from unlocked.report import _check, _full_size, gallery
 from unlocked.report.docs_blocks import DATA, WRITERS, Scales
 from unlocked.report.sources import FIGURES, SUMS, Sources

@@ -22,9 +22,9 @@ from unlocked.items.agreement import correlate_ranks, list_orderings
 from unlocked.items.context import data_titles
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
-from unlocked.planning._shipped import PARTIAL, read_packed_ids
 from unlocked.planning.config import CONFIGS, read_yaml
 from unlocked.planning.plan import Plan
+from unlocked.planning.shipped_files import PARTIAL, read_packed_ids
 from unlocked.report import _check_report, _full_size, _ring, costs, headline
 from unlocked.report.gallery import FROM_MANUAL, MANUAL_SCALE, link_item
 from unlocked.report.headline import Comparison

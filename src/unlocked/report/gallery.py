@@ -16,8 +16,8 @@ from unlocked.items.comparison import NOT_RUN
 from unlocked.items.output import write_text
 from unlocked.items.table import OURS
 from unlocked.papers import PAPERS
-from unlocked.planning._shipped import OWN, PARTIAL
 from unlocked.planning.plan import Item
+from unlocked.planning.shipped_files import OWN, PARTIAL
 from unlocked.report import _full_size
 from unlocked.report.markdown import format_item, format_table
 from unlocked.report.sources import Sources, show

@@ -21,8 +21,8 @@ from unlocked.items import output
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
-from unlocked.planning._shipped import TABLE, find_file
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.shipped_files import TABLE, find_file
 from unlocked.report import build as builds
 from unlocked.report._pending import MissingRuns
 from unlocked.report.sources import FIGURES, Sources

@@ -24,9 +24,9 @@ from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis.inference import FEWEST, summarise
 from unlocked.errors import DataError, SettingError
 from unlocked.papers.run import Run
-from unlocked.planning import _shipped, migrations
-from unlocked.planning._shipped import UNFINISHED
+from unlocked.planning import migrations, shipped_files
 from unlocked.planning.plan import Plan
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
 from unlocked.store import archive, integrity, travel
 from unlocked.store.catalogue import list_folders
@@ -101,7 +101,7 @@ def write(sources: Sources, path: Path, small: bool = False, all_scales: bool = 
     if there is nothing to pack, and after packing the rest if some work is damaged.
     """
     table_path, packed_path = _name_files(path)
-    if table_path.resolve() != (sources.figures / sources.plan.scale.name / _shipped.TABLE).resolve():
+    if table_path.resolve() != (sources.figures / sources.plan.scale.name / shipped_files.TABLE).resolve():
         _pack_to_travel(sources, table_path, packed_path, small, all_scales)
     elif small or path != table_path:
         raise SettingError("--out", str(path), "is the scale's own, which holds no checkpoints: give another file")
@@ -148,7 +148,7 @@ def _extend_table(sources: Sources, path: Path) -> None:
     catalogue = sources.catalogue
     if not sources.on_disk and (catalogue.list_tables() or list_folders(sources.results)):
         raise _explain_no_runs(catalogue.table, sources.results, plan.scale.name)
-    packs = _shipped.list_packs(path)
+    packs = shipped_files.list_packs(path)
     packed = [
         one
         for pack in dict.fromkeys([*catalogue.list_packs(), *packs])
@@ -164,7 +164,7 @@ def _extend_table(sources: Sources, path: Path) -> None:
     here |= {one.run_id: one for one in sources.records}
     after = before | here
     ordered = [after[name] for name in dict.fromkeys([*plan.runs, *after]) if name in after]
-    if len(packs) <= (0 if _shipped.is_shipped(sources.figures, plan.scale) else 1):
+    if len(packs) <= (0 if shipped_files.is_shipped(sources.figures, plan.scale) else 1):
         archive.pack(ordered, path.with_suffix(".zip"))
     elif new := [one for one in ordered if not _is_same(one, before.get(one.run_id))]:  # git would keep every version
         number = int(packs[-1].stem.partition("-")[2] or 1) + 1
@@ -203,7 +203,7 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     if not first.is_file():
         raise DataError(f"{first}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
     outcomes: dict[str, str] = {}
-    weights = filter(Path.is_file, [_shipped.WEIGHTS / f"{plan.scale.name}.zip"])
+    weights = filter(Path.is_file, [shipped_files.WEIGHTS / f"{plan.scale.name}.zip"])
     for pack in reversed([*sources.catalogue.list_packs(), *weights] if path == SHIPPED else [first]):
         outcomes = travel.restore_runs(pack, sources.results) | outcomes
     made = [name for name, outcome in outcomes.items() if outcome in (travel.RESTORED, travel.CONTINUABLE)]

@@ -28,10 +28,10 @@ from unlocked.items.context import facts
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
-from unlocked.planning import _shipped
-from unlocked.planning._shipped import UNFINISHED
+from unlocked.planning import shipped_files
 from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import flatten
 from unlocked.store import archive, migrations, record
 from unlocked.store.catalogue import Catalogue
@@ -166,9 +166,9 @@ class Sources:
 
         A newer one among the results comes first: calls that train single cells leave the shipped files alone.
         """
-        own = self.results / _shipped.OWN
-        is_beside_shipped = self.figures == own and _shipped.is_shipped(FIGURES, self.plan.scale)
-        usual = _shipped.find_file(paths.writable_path(FIGURES) if is_beside_shipped else self.figures, path)
+        own = self.results / shipped_files.OWN
+        is_beside_shipped = self.figures == own and shipped_files.is_shipped(FIGURES, self.plan.scale)
+        usual = shipped_files.find_file(paths.writable_path(FIGURES) if is_beside_shipped else self.figures, path)
         is_newer = (own / path).is_file() and (
             not usual.exists() or (own / path).stat().st_mtime >= usual.stat().st_mtime
         )
@@ -301,7 +301,7 @@ class Sources:
 
     @property
     def table_of_runs(self) -> Path:
-        return _shipped.find_table(self.figures, self.plan.scale)
+        return shipped_files.find_table(self.figures, self.plan.scale)
 
     @property
     def shipped_runs(self) -> Path:

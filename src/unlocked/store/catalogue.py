@@ -16,7 +16,7 @@ from unlocked._utils import csv_reader, paths
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import _shipped
+from unlocked.planning import shipped_files
 from unlocked.planning.config import read_yaml
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.plugin_code import UNREADABLE
@@ -43,7 +43,7 @@ def find_folder(results: Path, run_id: str) -> Path | None:
 
 def was_shipped(item: Item, scale: str, figures: Path = paths.FIGURES) -> bool:
     """Return whether the files of an item were shipped. For scales that take days, only finished items were."""
-    return _shipped.find_file(paths.writable_path(figures), item.stem(Path(), scale).with_suffix(".csv")).is_file()
+    return shipped_files.find_file(paths.writable_path(figures), item.stem(Path(), scale).with_suffix(".csv")).is_file()
 
 
 def can_draw(item: Item, runs: Collection[str]) -> bool:
@@ -71,11 +71,11 @@ class Catalogue:
         scale = plan.scale.name
         self.recorded = {path.name for path in list_folders(results, scale, [_RECORD])} & self.runs.keys()  # or stale
         self.begun = {path.name for path in list_folders(results, scale, [_CHECKPOINT])} & self.runs.keys()
-        self.table = _shipped.find_table(figures, plan.scale)
-        self.list_tables = functools.partial(_shipped.list_tables, figures, plan.scale)
+        self.table = shipped_files.find_table(figures, plan.scale)
+        self.list_tables = functools.partial(shipped_files.list_tables, figures, plan.scale)
         self.packed: dict[str, float] = {}  # finished runs that can be shown, with their seconds on a CPU or 0
         self._listed: dict[str, Entry] = {}  # what the tables say
-        shipped = _shipped.read_seconds(_shipped.find_table(Path(os.devnull), plan.scale))
+        shipped = shipped_files.read_seconds(shipped_files.find_table(Path(os.devnull), plan.scale))
         for table in self.list_tables():
             for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients")):
                 self._add_row(row, table, row["run"] in shipped)
@@ -86,7 +86,9 @@ class Catalogue:
     def list_packs(self) -> list[Path]:
         """Return the files with the records of the tables of runs, see `archive`. The later one counts."""
         return [
-            path for table in dict.fromkeys([*self.list_tables(), self.table]) for path in _shipped.list_packs(table)
+            path
+            for table in dict.fromkeys([*self.list_tables(), self.table])
+            for path in shipped_files.list_packs(table)
         ]
 
     def _add_row(self, row: Mapping[str, str], table: Path, is_shipped: bool) -> None:
@@ -99,7 +101,7 @@ class Catalogue:
         if has_own_images or (is_stale and not (is_shipped and "-" not in code)):
             self.packed.pop(name, None)
             self._listed[name] = Entry("stale", table)
-        elif row.get("status") != _shipped.UNFINISHED:
+        elif row.get("status") != shipped_files.UNFINISHED:
             self.packed[name] = float(row["seconds"] or 0) if row.get("device", "cpu") == "cpu" else 0.0
             self._listed[name] = Entry("finished", table)
         elif name not in self.packed:

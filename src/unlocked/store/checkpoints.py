@@ -21,7 +21,7 @@ from typing import Any
 
 from unlocked._utils.atomic import atomically
 from unlocked.papers.run import Run
-from unlocked.planning._shipped import UNFINISHED
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store import images, integrity, migrations
 
 PARTIAL = ".partial"

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from unlocked.errors import DataError, RemovedSettingError, SettingError
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
-from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import check_format
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import setting
 
 if TYPE_CHECKING:

@@ -26,8 +26,8 @@ from unlocked.errors import DataError
 from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
 from unlocked.planning import config
-from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT, NewerFormatError
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import flatten
 from unlocked.store import checkpoints, integrity, migrations
 from unlocked.store.catalogue import RUN_ID, list_folders

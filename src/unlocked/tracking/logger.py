@@ -27,7 +27,7 @@ from typing import Any
 from unlocked._utils.console import say
 from unlocked.errors import DataError, choose, one_line
 from unlocked.papers.run import Run, Runtime
-from unlocked.planning._shipped import UNFINISHED
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store.provenance import describe_process
 
 THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B

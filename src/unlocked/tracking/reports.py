@@ -26,8 +26,8 @@ from unlocked.items._copies import note_copies
 from unlocked.items.output import write_text
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
-from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.plan import CLAIMS, Item
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.report import _full_size
 from unlocked.report.sources import Sources, show
 from unlocked.store.record import Record

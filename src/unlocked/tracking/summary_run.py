@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Literal
 
 from unlocked.analysis import claims
-from unlocked.planning import _shipped
+from unlocked.planning import shipped_files
 from unlocked.report import _full_size
 from unlocked.report.sources import METRICS, Sources, show
 from unlocked.tracking import sync
@@ -57,8 +57,8 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.about)
     folders = (
         sources.found(scale),
-        sources.found(f"{_shipped.PARTIAL.name}/{scale}"),
-        sources.results / _shipped.OWN / scale,
+        sources.found(f"{shipped_files.PARTIAL.name}/{scale}"),
+        sources.results / shipped_files.OWN / scale,
     )
     for path in sorted({path.relative_to(own) for own in folders for path in own.rglob("*") if path.suffix in KEPT}):
         results.add_file(str(sources.found(scale / path)), name=str(path))

@@ -15,8 +15,8 @@ from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.errors import DataError, Interrupted, named
 from unlocked.papers.base import Training
-from unlocked.planning._shipped import UNFINISHED
 from unlocked.planning.migrations import FORMAT
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store import archive, checkpoints, integrity, migrations, provenance, record, small_states
 from unlocked.training.plugin_state import PluginState
 from unlocked.training.recorder import Recorder, to_rows

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from unlocked.errors import DataError, choose
-from unlocked.planning import _shipped, gpus
+from unlocked.planning import gpus, shipped_files
 from unlocked.plugins import load_plugins
 from unlocked.store import archive, catalogue
 from unlocked.store.integrity import WEIGHTS
@@ -24,7 +24,7 @@ def find_and_evaluate(name: str, results: Path, runtime: Mapping[str, Any]) -> d
     is_path = "/" in name or (Path(name) / "summary.json").is_file()
     folder = Path(name) if is_path else catalogue.find_folder(results, name)
     if not (folder and (folder / WEIGHTS).is_file()):
-        for pack in sorted(_shipped.WEIGHTS.glob("*.zip")):
+        for pack in sorted(shipped_files.WEIGHTS.glob("*.zip")):
             if any(archive.read(pack, {name})):
                 return _evaluate_packed(name, pack, runtime) | {"shipped": True}
     if folder is None:

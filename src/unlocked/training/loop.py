@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from unlocked._utils.console import say
 from unlocked.papers.base import Training
-from unlocked.planning._shipped import UNFINISHED
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store.checkpoints import CUT_SHORT
 from unlocked.store.weights import save_weights
 from unlocked.training.checkpoint import Checkpoint

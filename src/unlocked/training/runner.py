@@ -26,7 +26,7 @@ from unlocked.errors import Interrupted, SettingError, storage_error
 from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
-from unlocked.planning._shipped import UNFINISHED
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.seeding import deterministic_kernels
 from unlocked.store import checkpoints, images, integrity, provenance, record
 from unlocked.store.integrity import folder_of

@@ -16,9 +16,9 @@ from unlocked.errors import SettingError
 from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
 from unlocked.papers.forward_gradient import plotted
-from unlocked.planning import _shipped
-from unlocked.planning._selection import Selected, note_unmatched, select_cells
+from unlocked.planning import shipped_files
 from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
+from unlocked.planning.selection import Selected, note_unmatched, select_cells
 from unlocked.planning.study import Study
 from unlocked.settings import flatten
 from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
@@ -231,11 +231,11 @@ def _list_packed(setup: Setup, scope: Sequence[Item], names: set[str]) -> set[st
     packed = set(filter(setup.catalogue.has_result, names))
     if plan.runtime.get("reuse", "same_code") == "same_code":
         edited = {paper for paper in PAPERS if revision.select_paper(revision.find_edits(), paper)}
-        shipped = _shipped.read_seconds(_shipped.find_table(Path(os.devnull), plan.scale))
+        shipped = shipped_files.read_seconds(shipped_files.find_table(Path(os.devnull), plan.scale))
         packed -= {name for name in packed & shipped.keys() if plan.possible_runs[name].paper in edited}
     drawn_anew = (item for item in scope if plan.overrides or not was_shipped(item, plan.scale.name))
     if curves := packed & {name for item in drawn_anew if not item.cells for name in item.runs}:
-        packed -= curves.difference(*map(_shipped.read_packed_ids, setup.catalogue.list_packs()))
+        packed -= curves.difference(*map(shipped_files.read_packed_ids, setup.catalogue.list_packs()))
     return packed
 
 

@@ -16,8 +16,8 @@ from unlocked import revision
 from unlocked.errors import SettingError, choose
 from unlocked.papers import PAPERS
 from unlocked.planning import config, published
-from unlocked.planning._shipped import OWN, is_shipped
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.shipped_files import OWN, is_shipped
 from unlocked.planning.study import read_study
 from unlocked.settings import Settings, build, dotted, setting
 from unlocked.store.catalogue import Catalogue

@@ -16,7 +16,7 @@ from typing import Any
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
-from unlocked.planning._item import Item, Planned
+from unlocked.planning.item import Item, Planned
 from unlocked.planning.published import parse_setting
 
 

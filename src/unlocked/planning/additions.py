@@ -14,8 +14,8 @@ from unlocked import registry
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning import config
-from unlocked.planning._item import Addition, Planned
-from unlocked.planning._selection import parse_words, select_cells
+from unlocked.planning.item import Addition, Planned
+from unlocked.planning.selection import parse_words, select_cells
 from unlocked.settings import dotted, flatten, inside
 
 _EXAMPLE = "'acid_table_4 method=acid graph=ring with strength=0.25'"
