@@ -37,12 +37,13 @@ class Progress:
     def __init__(self, workflow: Any, setup: Setup, seconds: Mapping[str, float], is_brief: bool) -> None:
         self.workflow = workflow
         self.setup = setup
-        jobs = [job for job in workflow.dag.needrun_jobs() if job.log]
-        self.runs = {job: job.wildcards.run for job in jobs if job.wildcards.get("run") in setup.catalogue.runs}
-        self.drawings = [job for job in jobs if job.rule.name in setup.plan.items]
-        self.seconds = {job: seconds.get(self.runs.get(job, ""), DRAWING) for job in jobs}
-        self.shares = dict.fromkeys(jobs, 0.0)  # of each job, how much is done
-        self.lines_read = dict.fromkeys(self.runs, 0)
+        self.runs: dict[Any, str] = {}
+        self.drawings: list[Any] = []
+        self.estimates = seconds
+        self.seconds: dict[Any, float] = {}
+        self.shares: dict[Any, float] = {}  # of each job, how much is done
+        self.lines_read: dict[Any, int] = {}
+        self._add_jobs()
         self.has_bar = is_brief and sys.stderr.isatty()
         self.say_once = functools.cache(self._say)
         self.started = time.time()
@@ -52,6 +53,19 @@ class Progress:
         for handler in logging.getLogger("snakemake.logging").handlers:
             if is_brief and not isinstance(handler, logging.FileHandler):
                 handler.setLevel(logging.WARNING)
+
+    def _add_jobs(self) -> None:
+        """Follow the jobs that are new, as they are at the start and after a checkpoint."""
+        dag = self.workflow.dag
+        for job in [job for job in list(dag.jobs) if job not in self.shares and dag.needrun(job) and job.log]:
+            self.shares[job] = 0.0
+            self.seconds[job] = DRAWING
+            if (name := job.wildcards.get("run")) in self.setup.catalogue.runs:
+                self.runs[job] = name
+                self.lines_read[job] = 0
+                self.seconds[job] = self.estimates.get(name) or self.setup.catalogue.estimate_seconds(name)
+            elif job.rule.name in self.setup.plan.items:
+                self.drawings.append(job)
 
     def _say(self, line: str) -> None:
         if self.has_bar:
@@ -72,6 +86,7 @@ class Progress:
 
     def update(self) -> None:
         """Note how far each job has come, and pass on what the logs of trainings have to say."""
+        self._add_jobs()
         running = _ungroup(self.workflow.scheduler.running) & self.runs.keys()
         finished = {job for job, share in self.shares.items() if share < 1 and self.workflow.dag.finished(job)}
         for job in (running | finished) & self.runs.keys():
