@@ -111,7 +111,7 @@ def test_as_a_program(start_command: Callable) -> None:
     good = start_command("plan", "--paper", "acid", "--json")
     assert len(bad.communicate(timeout=60)[1].strip().splitlines()) == 1
     described = json.loads(good.communicate(timeout=60)[0])
-    assert described["total"]["runs"] == len(described["runs"]) > 10
+    assert 10 < described["total"]["runs"] <= len(described["runs"])  # the total has no items on request
     assert {run["paper"] for run in described["runs"]} == {"acid"}
     assert (bad.returncode, good.returncode) == (2, 0)
 

@@ -130,10 +130,10 @@ def test_only_tracking_imports_wandb() -> None:
 
 
 def test_the_steps_from_settings_to_records_know_no_paper() -> None:
-    """These packages and the rules name no paper. Old formats and benchmarks have to."""
+    """These packages and the rules name no paper. Old formats, benchmarks and the check have to."""
     rules = [ROOT / "Snakefile", *(ROOT / "workflow" / "rules").glob("*.smk")]
     steps = [path for name in ("planning", "store", "training", "workflow") for path in (SOURCE / name).glob("*.py")]
-    for path in [*(path for path in steps if path.stem not in ("migrations", "benchmarks")), *rules]:
+    for path in [*(path for path in steps if path.stem not in ("migrations", "benchmarks", "check")), *rules]:
         text = re.sub(r'""".*?"""|#.*', "", path.read_text(), flags=re.DOTALL)  # examples in docstrings are fine
         assert not re.search(rf"""["']({"|".join(PAPERS)})["']|papers\.({"|".join(PAPERS)})\b""", text), path
 

@@ -30,6 +30,7 @@ with errors_as_one_line():
     from unlocked.papers import PAPERS
     from unlocked.planning.shipped_files import OWN
     from unlocked.planning.resources import estimate_job
+    from unlocked.workflow.check import CHECK
     from unlocked.workflow.choice import GROUPS, can_use_threads, choose_work, list_items, list_waiting
     from unlocked.workflow.setup import read_setup
 
@@ -44,7 +45,6 @@ CALLS = f".snakemake/calls/{revision.digest(str(RESULTS), SCALE)}"
 CALL_FOLDER = f"{CALLS}/{STARTED}"  # for files that are of no use after this call
 WAITING = list_waiting(SETUP) if workflow.is_main_process else set()
 TRAIN = workflow.modifier.modify_rulename("train")  # a workflow that imports this one can rename it
-CHECK = {"cells": "forward_gradient_figure_4 auxiliary=cnn seed=0", "until": 0.5, "again": True}
 
 # Jobs call `python -m unlocked` with this package and, unless they get a conda environment, with this Python.
 os.environ.update(

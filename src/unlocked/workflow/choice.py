@@ -15,7 +15,6 @@ from unlocked._utils.units import human_time, join_words, plural
 from unlocked.errors import SettingError
 from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
-from unlocked.papers.forward_gradient import plotted
 from unlocked.planning import shipped_files
 from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
 from unlocked.planning.selection import Selected, note_unmatched, select_cells
@@ -25,6 +24,7 @@ from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
 from unlocked.store.checkpoints import explain_unused
 from unlocked.store.migrations import read_summary
 from unlocked.vision import data
+from unlocked.workflow.check import refuse_unplotted
 from unlocked.workflow.setup import Setup
 
 GROUPS = ("papers", *PAPERS, CLAIMS)
@@ -74,7 +74,7 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
     scope = list({item.name: item for target in targets or ["all"] for item in list_items(plan, target)}.values())
     selected = _select(setup, scope) if settings.cells else []
     if "check" in targets:
-        _refuse_unplotted(plan, selected)
+        refuse_unplotted(plan, selected)
     cells = [*selected, *_select_compared(setup, scope)]
     wanted = _list_wanted(setup, scope, cells)
     waiting = _sort_runs(setup, _drop_done(setup, scope, wanted))
@@ -162,14 +162,6 @@ def _refuse_targets(setup: Setup, targets: Collection[str]) -> None:
             raise SettingError("target", target, "is one of the papers': a study needs no target")
         if setup.pauses and target.endswith("summary.json"):
             raise SettingError("target", target, "is left only by a run that does not pause: select it by `cells`")
-
-
-def _refuse_unplotted(plan: Plan, cells: Sequence[Selected]) -> None:
-    for one in cells:
-        sizes = (plotted.has_papers_size(flatten(plan.possible_runs[name].identity())) for name in one.runs)
-        if one.item.name not in plotted.FIGURES or not all(sizes):
-            right = "select curves of forward_gradient_figure_3 to 6, 8 or 9, at the size of scale=paper"
-            raise SettingError("cells", one.words, f"has no published curve with these settings: {right}")
 
 
 def _select(setup: Setup, scope: Sequence[Item]) -> list[Selected]:
