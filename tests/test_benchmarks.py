@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import importlib
 import json
 import math
@@ -68,6 +69,13 @@ def test_loops_beside_the_wrapper(script: Callable[[str], Any], monkeypatch: pyt
     monkeypatch.setattr(own, "CASES", [(2, 2.0)])
     (row,) = own.beside(1, 4)
     assert all(value > 0 for value in row.values())
+
+
+def test_precisions_are_compared_with_float32(script: Callable[[str], Any]) -> None:
+    options = argparse.Namespace(width=0.0625, batch=8, turns=1)
+    cosines = {row["precision"]: row["cosine"] for row in script("precision").compare("resnet18_8", 0, options)}
+    assert 0.99 < cosines["bfloat16_backward"] < 1
+    assert cosines["bfloat16"] < cosines["bfloat16_backward"]
 
 
 def test_the_command(monkeypatch: pytest.MonkeyPatch) -> None:

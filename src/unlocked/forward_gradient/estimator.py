@@ -119,7 +119,8 @@ def estimate(
         measure: Fill `Estimate.measures`. This needs the mode `projection` and takes a second backward pass.
         update_statistics: Let BatchNorm update its running statistics as in one forward pass of training, in the blocks
             and in the auxiliary nets that target or guess use. By default, no buffer changes.
-        precision: Of the blocks' layers: `float32` is the precision of their parameters, `bfloat16` is autocast.
+        precision: Of the blocks' layers: `float32` is the precision of their parameters, `bfloat16` is autocast,
+            and `bfloat16_backward` uses it only for the convolutions and matrix products of backward passes.
         probes: Further auxiliary nets, one per block; that of the last block may be left out. They get the gradient of
             their own loss and have no effect on anything else, not even on the random numbers that are drawn.
         guess_states: K dictionaries in which a guess with `takes_block` keeps its state from call to call.

@@ -14,10 +14,10 @@ IGNORED = -100  # the label that torch's cross-entropy ignores
 
 
 def token_cross_entropy(logits: Tensor, labels: Tensor) -> Tensor:
-    """Return the mean cross-entropy of every token for its own label, as in tagging and masked language models."""
+    """Return the mean cross-entropy of the tokens' `logits` for their `labels`: tagging, masked language models."""
     return cross_entropy(upcast(logits).flatten(0, 1), labels.flatten())
 
 
 def next_token_cross_entropy(logits: Tensor, labels: Tensor) -> Tensor:
-    """Return the mean cross-entropy of every token for the label of the next, as in causal language models."""
+    """Return the mean cross-entropy of the tokens' `logits` for the next tokens' `labels`: causal language models."""
     return token_cross_entropy(logits, pad(labels[:, 1:], (0, 1), value=IGNORED))

@@ -7,7 +7,7 @@ passed on to the previous block.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakSet
@@ -21,6 +21,7 @@ from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.checkpoints import never_reentrant
+from unlocked.forward_gradient.precision import Bfloat16Backward
 from unlocked.vision.blocks import ResidualBlock
 from unlocked.vision.pooling import Quarters
 from unlocked.vision.predsim import Predsim
@@ -64,6 +65,7 @@ class BlockPass:
     inputs: Tensor  # (N, ...), a leaf
     outputs: Tensor  # (N, ...)
     calls: list[LayerCall]  # empty unless requested
+    precision: str = "float32"
     whole: Tensor | None = None  # gradient of the net's loss at the outputs
     upstream: Tensor | None = None  # the same at the inputs, if they require a gradient
     is_cut_off: bool = False  # the target does not depend on the outputs, as before a `detach`
@@ -87,7 +89,8 @@ class BlockPass:
         wanted = [*places, *[self.inputs] * goes_on]
         if not wanted or not self.outputs.requires_grad:
             return [None] * len(places)
-        gradients = torch.autograd.grad(self.outputs, wanted, cotangent, retain_graph=True, allow_unused=True)
+        with Bfloat16Backward() if self.precision == "bfloat16_backward" else nullcontext():
+            gradients = torch.autograd.grad(self.outputs, wanted, cotangent, retain_graph=True, allow_unused=True)
         if goes_on:
             self.upstream = gradients[-1]
         return gradients[: len(places)]
@@ -135,6 +138,7 @@ def forward(
         keep_activations: If false, the graph only tells which parameters were used, and allows no backward pass.
         update: Let BatchNorm update its running statistics, once.
         precision: `bfloat16` runs the block under autocast; the outputs are converted back to the type of the inputs.
+            `bfloat16_backward` only affects `BlockPass.backpropagate`.
     """
     inputs = inputs.detach().requires_grad_(chained and index > 0 and is_differentiable(inputs))
     low = precision == "bfloat16"
@@ -150,7 +154,7 @@ def forward(
     check_own_leaves(f"block {index}", block, inputs, outputs)
     if low:
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
-    return BlockPass(index, block, inputs, outputs, calls)
+    return BlockPass(index, block, inputs, outputs, calls, precision)
 
 
 def run(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor:

@@ -176,6 +176,7 @@ class Stage(ForwardGradient):
     ) -> Tensor:
         """Take the batch through this stage's blocks, and set `.grad`, or add to it with `accumulate`.
 
+        `inputs`, `labels` and the `side` inputs are as for `ForwardGradient.backward`; those of the first stage count.
         Returns the losses of this stage's auxiliary nets.
         """
         inputs, labels, side = self._take_batch("backward", inputs, labels, side)
@@ -185,6 +186,7 @@ class Stage(ForwardGradient):
     def predict(self, inputs: Tensor | None = None, labels: Any = None, **side: Any) -> Tensor:
         """Take the batch through this stage's blocks, and return the logits of its last auxiliary net.
 
+        `inputs`, `labels` and the `side` inputs are as for `backward`.
         On the last stage, these are the net's. Call `eval()` first, as for any module.
         """
         features, labels, side = self._take_batch("predict", inputs, labels, side)

@@ -77,9 +77,9 @@ def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
     memory than the machine has or, unless the run `pauses`, more than `MOST_DAYS`. `processes` is the number of the
     run's processes on this machine.
     """
-    if getattr(run.runtime, "precision", "float32") == "bfloat16" and not has_bfloat16(run.device):
+    if (precision := getattr(run.runtime, "precision", "float32")) != "float32" and not has_bfloat16(run.device):
         right = "this machine has no units for it, and would take about ten times as long as with float32"
-        raise SettingError("runtime.precision", "bfloat16", f"{right}: use float32, or --runtime force=true")
+        raise SettingError("runtime.precision", precision, f"{right}: use float32, or --runtime force=true")
     cost = run.estimate()
     have = memory_of_machine()
     cores = os.cpu_count() or 1

@@ -7,9 +7,13 @@ from typing import Any
 
 import pytest
 import torch
+from torch import nn
+from torch.utils.checkpoint import checkpoint
 
 from forward_gradient.conftest import Net, small_net
 from papers.forward_gradient.runs import advance, fresh, parameters
+from unlocked.errors import SettingError
+from unlocked.forward_gradient import Method, estimate
 from unlocked.vision import auxiliary
 from unlocked.vision.pooling import Quarters, speed_up_pooling_
 
@@ -18,6 +22,7 @@ from unlocked.vision.pooling import Quarters, speed_up_pooling_
 # parameters have an error of 0.24.
 BFLOAT16 = 0.2
 BFLOAT16_STEPS = 0.4
+BFLOAT16_BACKWARD = 0.05  # processors without bfloat16 reach 0.025
 LAYOUT = 1e-4  # the same sums in another order
 DEVICES = ["cpu", pytest.param("cuda", marks=pytest.mark.skipif(not torch.cuda.is_available(), reason="no GPU"))]
 COMPILER = pytest.mark.skipif(shutil.which("g++") is None, reason="no C++ compiler")
@@ -44,6 +49,8 @@ def test_an_estimate(device: str, space: str, averaged: bool, guess: str) -> Non
     low = placed(device).estimate(*cell, precision="bfloat16")
     assert all(g.dtype == torch.float32 for g in (*low.gradients.values(), *low.coefficients.values()))
     assert 0 < relative_error(low.gradients, plain) < BFLOAT16
+    mixed = placed(device).estimate(*cell, precision="bfloat16_backward").gradients
+    assert 0 < relative_error(mixed, plain) < BFLOAT16_BACKWARD
     assert relative_error(placed(device, torch.channels_last).estimate(*cell).gradients, plain) < LAYOUT
 
 
@@ -53,7 +60,8 @@ def test_an_estimate(device: str, space: str, averaged: bool, guess: str) -> Non
     [
         ({"channels_last": False}, LAYOUT),
         ({"precision": "bfloat16"}, BFLOAT16_STEPS),
-        pytest.param({"compile": True}, LAYOUT, marks=[pytest.mark.long, COMPILER]),
+        ({"precision": "bfloat16_backward"}, BFLOAT16_BACKWARD),
+        pytest.param({"compile": True, "force": True}, LAYOUT, marks=[pytest.mark.long, COMPILER]),
     ],
 )
 def test_options_of_a_training(device: str, option: dict[str, Any], tolerance: float) -> None:
@@ -64,6 +72,31 @@ def test_options_of_a_training(device: str, option: dict[str, Any], tolerance: f
     after = [parameters(advance(fresh(**one), 2)) for one in runs]
     moves = [{name: found[name] - start[name] for name in start} for found in after]
     assert 0 < relative_error(*moves) < tolerance
+
+
+class Checkpointed(nn.Sequential):
+    def forward(self, inputs):
+        return checkpoint(super().forward, inputs, use_reentrant=False)
+
+
+def test_bfloat16_backward_changes_no_forward_pass_even_in_a_checkpoint():
+    torch.manual_seed(0)
+    layers = [(nn.Linear(8, 8, bias=False), nn.Tanh()) for _ in range(3)]
+    rest = [None, None, nn.Linear(8, 3)], torch.randn(16, 8), torch.arange(16) % 3, Method("global", "global")
+    exact = estimate([nn.Sequential(*block) for block in layers], *rest)
+    plain, checkpointed = (
+        estimate([kind(*block) for block in layers], *rest, precision="bfloat16_backward")
+        for kind in (nn.Sequential, Checkpointed)
+    )
+    assert torch.equal(plain.losses, exact.losses)
+    assert 0 < relative_error(plain.gradients, exact.gradients) < BFLOAT16_BACKWARD
+    torch.testing.assert_close(checkpointed.gradients, plain.gradients, rtol=0, atol=0)
+
+
+@pytest.mark.parametrize("more", [{}, {"runtime__force": True, "runtime__precision": "bfloat16_backward"}])
+def test_compiling_is_refused_where_it_cannot_help(more):
+    with pytest.raises(SettingError, match="compile = True"):
+        fresh(runtime__compile=True, **more)
 
 
 @pytest.mark.parametrize("channels", [4, 12, 64])

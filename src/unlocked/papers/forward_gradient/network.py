@@ -13,6 +13,7 @@ from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
 from unlocked import registry, seeding
+from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
 from unlocked.forward_gradient.estimator import Estimate, estimate
 from unlocked.forward_gradient.guess_states import GuessStates
@@ -116,8 +117,12 @@ def _blocks(run: ForwardRun, data: Dataset) -> blocks.Blocks:
 def execute_as_set_(net: Net, run: Trained) -> None:
     """Set the memory layout of the net and compile its blocks, in place, as the run's `runtime` specifies.
 
-    The parameters keep their names and values.
+    The parameters keep their names and values. Raises `SettingError` for compiling on a CPU, unless it is forced.
     """
+    if run.runtime.compile and run.runtime.device == "cpu" and not run.runtime.force:
+        # A compiled backward pass computes the gradients of inputs and weights, also where only one is asked for.
+        right = "takes about 1.7 times as long on a CPU: use false, or --runtime force=true"
+        raise SettingError("runtime.compile", True, right)
     if is_channels_last(run):
         net.to(memory_format=torch.channels_last)
         if run.runtime.device == "cpu":

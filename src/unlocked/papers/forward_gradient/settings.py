@@ -12,7 +12,7 @@ from typing import ClassVar
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, targets
 from unlocked.forward_gradient.guesses import DISTRIBUTIONS
-from unlocked.forward_gradient.method import CUTOFFS, MODES, SPACES, Method
+from unlocked.forward_gradient.method import BLOCK_PRECISIONS, CUTOFFS, MODES, SPACES, Method
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (
     MOST,
@@ -117,8 +117,14 @@ class Measure(Settings):
 class BlockRuntime(NetworkRuntime):
     """How the blocks are executed."""
 
+    precision: str = setting(
+        "float32",
+        "precision of the blocks in training; bfloat16: autocast; bfloat16_backward: only the convolutions and matrix "
+        "products of backward passes, which keeps the update closer to float32; both need hardware support",
+        names=BLOCK_PRECISIONS,
+    )
     channels_last: bool = setting(True, "use torch's faster memory layout channels_last, unless the run has a plugin")
-    compile: bool = setting(False, "compile the blocks with torch.compile; needs a C++ compiler")
+    compile: bool = setting(False, "compile the blocks with torch.compile; on a CPU it is slower, and needs force")
     _: KW_ONLY
     log_every: int | None = setting(
         None,
@@ -128,6 +134,10 @@ class BlockRuntime(NetworkRuntime):
         most=MOST,
         later=True,
     )
+
+    def check(self) -> None:
+        is_mixed = self.precision == "bfloat16_backward"
+        self.refuse_unless(not (self.compile and is_mixed), "compile", "needs precision = float32 or bfloat16")
 
 
 @dataclass(frozen=True)
