@@ -22,7 +22,7 @@ def draw(_):
     write_results(results, setup.figures)
     table = (setup.figures / "table.md").read_text(encoding="utf-8")
     print(f"\n{results.format_table()}\n\nunlocked: the table, the figures and page.tex are in {setup.figures}")
-    if setup.settings.wandb_upload or logger.mode_of(study.start.runtime) != "disabled":
+    if setup.settings.wandb_upload or logger.choose_mode(study.start.runtime) != "disabled":
         write_report(results, table, setup.figures)
     if setup.settings.wandb_upload:
         print(upload_report(results, table, Sources(setup.plan, setup.results, setup.figures)))
