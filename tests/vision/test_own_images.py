@@ -246,6 +246,16 @@ def test_deep_images_keep_their_contrast_and_a_darker_one_stays_darker(tmp_path,
     assert dark.max() in (63, 64)
 
 
+def test_the_border_of_a_crop_is_no_outlier_in_bright_images(tmp_path):
+    random = np.random.default_rng(0)
+    for name in ("train/a", "train/b", "test/a", "test/b"):
+        (tmp_path / "pets" / name).mkdir(parents=True)
+        Image.fromarray(random.integers(210, 220, (8, 8, 3), np.uint8)).save(tmp_path / "pets" / name / "0.png")
+    today, legacy = (load("folder:pets", tmp_path, legacy=old).train.batch([0, 1] * 8, 0)[0] for old in (False, True))
+    assert today.abs().max() < 3
+    assert legacy.min() < -50
+
+
 def test_tables_without_labelled_test_images(tmp_path):
     write_parquet(tmp_path / "pets" / "data" / "train.parquet", pictures(60, 40), [0, 1] * 30)
     write_parquet(tmp_path / "pets" / "data" / "test.parquet", pictures(2), [-1, -1])

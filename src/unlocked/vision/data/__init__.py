@@ -223,4 +223,6 @@ def _build_split(
         raise SettingError("data.size", size, right)
     if size != about.size:
         padding = padding and max(1, round(padding * size / about.size))
-    return splits.Split(pixels if size == stored_size else scale_by_area(pixels, size), *style, padding)
+    # In bright images of low contrast, a black border would outweigh the content.
+    pads_with_mean = about.is_folder and not about.legacy
+    return splits.Split(pixels if size == stored_size else scale_by_area(pixels, size), *style, padding, pads_with_mean)

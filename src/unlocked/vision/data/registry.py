@@ -60,7 +60,7 @@ class Description:
             kept in memory. If not, they are read as a viewer shows them, scaled and cropped (see `own`).
         digest: Of own images that `there` has found: a digest of their files.
         legacy: Whether own images are read as for records that have no such digest: the held-out ones are chosen by
-            their position, and grey values of 16 bits are taken to use them all.
+            their position, grey values of 16 bits are taken to use them all, and crops have a black border.
     """
 
     name: str

@@ -100,7 +100,7 @@ def _count_crops(padding: int) -> int:
 def _locate_pixels(crops: Tensor, height: int, width: int, padding: int) -> Tensor:
     """Return the index of the source pixel for each pixel of some crops: (crops, height * width).
 
-    The index `height * width` stands for the black border. Crops are numbered by row offset, column offset and flip.
+    The index `height * width` stands for the border. Crops are numbered by row offset, column offset and flip.
     """
     offsets = 2 * padding + 1
     crops = crops[:, None, None]
@@ -122,8 +122,8 @@ def _draw_integers(high: int, count: int, seeds: Sequence[int]) -> Tensor:
 class Split(_Batches):
     """A split of small images that are kept in memory, on the same device as the labels.
 
-    For augmentation, `padding` black pixels are added on each side of an image, which is then randomly cropped to its
-    original size and flipped.
+    For augmentation, `padding` pixels are added on each side of an image, which is then randomly cropped to its
+    original size and flipped. They are black, or with `pads_with_mean` have the mean colour.
     """
 
     images: Tensor  # uint8 (N, C, H, W)
@@ -132,6 +132,7 @@ class Split(_Batches):
     std: Scale
     augmentation: str = "none"
     padding: int = 0
+    pads_with_mean: bool = False
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
         images = self.images.index_select(0, indices)
@@ -144,6 +145,8 @@ class Split(_Batches):
         else:
             source = _locate_pixels(crops, height, width, self.padding)
         pixels = F.pad(images.flatten(2), (0, 1))  # append a black pixel, which stands for the border
+        if self.pads_with_mean:
+            pixels[:, :, -1] = _normaliser(self.mean, self.std, images.device)[0].flatten().round()
         return pixels.gather(2, source[:, None].expand(-1, channels, -1)).view(images.shape)
 
     def to(self, device: str | torch.device) -> Split:
