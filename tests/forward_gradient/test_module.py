@@ -289,7 +289,7 @@ def test_the_snippets_of_the_page_run() -> None:
     page = (ROOT / "docs" / "forward_gradient.md").read_text()
     snippets = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     names = {}
-    assert len(snippets) == 6
+    assert len(snippets) == 8
     with mock.patch.dict(guesses.GUESSES), mock.patch.dict(targets.TARGETS):
         for snippet in snippets:
             exec(snippet, names)
