@@ -137,8 +137,8 @@ def test_every_setting_is_documented() -> None:
         for name, spec in [*settings_docs.free_settings(kind), *names(type(kind().runtime))]:
             assert f"| `{name}` |" in page
             assert spec.rule.says, name
-    assert "| `rate` | number | `1.0` | above 0, at most 1e+06 |" in page
-    assert '| `device` | string | `"cpu"` | cpu\\|cuda' in page
+    assert "| `rate` | `1.0` | number >0 |" in page
+    assert '| `device` | `"cpu"` | `cpu\\|cuda' in page
 
 
 @pytest.mark.parametrize(("words", "right"), [("--runs x --change", "--set"), ("run.yaml --set", "--change")])

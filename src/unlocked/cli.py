@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from unlocked.report.sources import Sources
 
 Action = Callable[[argparse.Namespace], int | None]  # a command; returns an exit code, or None for 0
-PLAIN = (SettingError, DataError, MachineError, StorageError)  # errors whose messages say what to do
+EXPLAINED_ERRORS = (SettingError, DataError, MachineError, StorageError)  # errors whose messages say what to do
 MANY: dict[str, Any] = {"nargs": "*", "action": "extend"}
 PAIRS = {**MANY, "default": [], "metavar": "KEY=VALUE"}
 FLAG = {"action": "store_true"}
@@ -134,7 +134,7 @@ def plan(arguments: argparse.Namespace) -> None:
         return
     print(f"scale {described['scale']}: {described['about']}")
     for item in described["items"]:
-        apart = " (on request, not in the total)" * item["on_request"]
+        apart = " (on request, not in the total)" if item["on_request"] else ""
         print(f"  {item['name']:<40} {len(item['runs']):>5} runs  {item['title']}{apart}")
     print("runs")
     for run in described["runs"]:
@@ -144,9 +144,9 @@ def plan(arguments: argparse.Namespace) -> None:
     on_gpu = any(text.startswith("device=cuda") for text in arguments.runtime)
     cost = f"about {human_time(total['seconds'])} on one {'GPU' if on_gpu else 'core'} (to a factor of two)"
     print(f"{total['items']} items, {total['runs']} runs, {total['gradients']} gradients, {cost}")
-    for paper, own in plan.scale.papers.items():
-        if own.warning and arguments.paper in (None, paper):
-            print(own.warning)
+    for paper, paper_scale in plan.scale.papers.items():
+        if paper_scale.warning and arguments.paper in (None, paper):
+            print(paper_scale.warning)
 
 
 def data(arguments: argparse.Namespace) -> None:
@@ -156,10 +156,10 @@ def data(arguments: argparse.Namespace) -> None:
     if arguments.out and len(arguments.names) > 1:
         raise SettingError("--out", str(arguments.out), "holds one data set: call the command for each")
     for name in arguments.names:
-        read = data.load(name, arguments.root)
-        sizes = {"train": len(read.train), "test": len(read.test), "classes": read.classes, "pixels": read.size}
-        own = {"class_names": read.class_names, "note": read.copies} if read.class_names else {}
-        facts = {"name": name, "source": read.source, "checksum": read.checksum, **sizes, **own}
+        loaded = data.load(name, arguments.root)
+        sizes = {"train": len(loaded.train), "test": len(loaded.test), "classes": loaded.classes, "pixels": loaded.size}
+        names = {"class_names": loaded.class_names, "note": loaded.copies} if loaded.class_names else {}
+        facts = {"name": name, "source": loaded.source, "checksum": loaded.checksum, **sizes, **names}
         write_output(arguments.out, f"{json.dumps(facts, indent=1)}\n")
         text = json.dumps(facts, indent=1, ensure_ascii=False)
         print(text.encode(errors="backslashreplace").decode())  # names of files need not be valid Unicode
@@ -255,10 +255,10 @@ def item(arguments: argparse.Namespace) -> int:
 
         return fork_server.serve(arguments.serve, main)
     plan = read_plan(arguments, arguments.names)
-    return max(run_command(partial(draw_one, plan, name), arguments) for name in arguments.names)
+    return max(run_command(partial(draw_item, plan, name), arguments) for name in arguments.names)
 
 
-def draw_one(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
+def draw_item(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     """Create one figure or table. The message of any error names it."""
     from unlocked.report._pending import MissingRuns, write_placeholder
 
@@ -353,7 +353,8 @@ def bench(arguments: argparse.Namespace) -> int:
 
     if arguments.width != 1 and arguments.name != "forward_gradient":
         raise SettingError("--width", arguments.width, "is for the benchmark forward_gradient: leave it out")
-    return subprocess.call([*command(arguments.name, arguments.turns, arguments.width), *["--json"] * arguments.json])
+    words = command(arguments.name, arguments.turns, arguments.width)
+    return subprocess.call([*words, "--json"] if arguments.json else words)
 
 
 def costs(arguments: argparse.Namespace) -> None:
@@ -371,8 +372,8 @@ def doctor(arguments: argparse.Namespace) -> None:
     """Show what this machine can run, what is missing, and how long each scale would take here."""
     from unlocked.workflow import doctor
 
-    found = doctor.build_report(arguments.root, arguments.results)
-    print(json.dumps(found, indent=1) if arguments.json else doctor.as_text(found))
+    findings = doctor.build_report(arguments.root, arguments.results)
+    print(json.dumps(findings, indent=1) if arguments.json else doctor.as_text(findings))
 
 
 def docs(arguments: argparse.Namespace) -> None:
@@ -451,19 +452,20 @@ def list_commands() -> str:
 def parser() -> argparse.ArgumentParser:
     about = f"From config to figure, in one step or step by step.\n{list_commands()}"
     raw = argparse.RawDescriptionHelpFormatter
-    top = Parser(prog="unlocked", description=about, formatter_class=raw, usage="unlocked COMMAND ...")
-    top.add_argument("--version", action="version", version=f"unlocked {__version__}")
-    commands = top.add_subparsers(dest="command", required=True, metavar="COMMAND", help=argparse.SUPPRESS)
+    program = Parser(prog="unlocked", description=about, formatter_class=raw, usage="unlocked COMMAND ...")
+    program.add_argument("--version", action="version", version=f"unlocked {__version__}")
+    commands = program.add_subparsers(dest="command", required=True, metavar="COMMAND", help=argparse.SUPPRESS)
     for action, options in (pair for group in GROUPS.values() for pair in group.items()):
-        more: dict[str, Any] = {"add_help": False, "prefix_chars": "\0"} if action is reproduce else {}  # for Snakemake
-        more["prog"] = f"unlocked {action.__name__}"
-        own = commands.add_parser(action.__name__, description=action.__doc__, **more)
+        arguments: dict[str, Any] = {"prog": f"unlocked {action.__name__}"}
+        if action is reproduce:  # all its options are Snakemake's
+            arguments |= {"add_help": False, "prefix_chars": "\0"}
+        command = commands.add_parser(action.__name__, description=action.__doc__, **arguments)
         for names in options.split():
-            place = own.add_mutually_exclusive_group() if "|" in names else own
+            place = command.add_mutually_exclusive_group() if "|" in names else command
             for name in names.split("|"):
                 place.add_argument(name, **OPTIONS[name] | (_SCALES.get(action, {}) if name == "--scale" else {}))
-        own.set_defaults(action=action)
-    return top
+        command.set_defaults(action=action)
+    return program
 
 
 def insert_reproduce(words: Sequence[str]) -> list[str]:
@@ -503,10 +505,10 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
     if isinstance(error, Interrupted):
         return 128 + error.number, f"{error}; a checkpoint is kept and the next call continues"
     place = next(filter(None, (getattr(parsed, name, None) for name in ("out", "figures"))), Path.cwd())
-    if line := paths.install_hint(error) or str(
-        (error if isinstance(error, PLAIN) else storage_error(error, place)) or ""
-    ):
-        return 2, line
+    if hint := paths.install_hint(error):
+        return 2, hint
+    if explained := error if isinstance(error, EXPLAINED_ERRORS) else storage_error(error, place):
+        return 2, str(explained)
     from unlocked.plugins import explain_error
 
     if line := explain_error(error):

@@ -24,7 +24,7 @@ def test_the_table_names_the_gpu_and_its_time_is_not_the_cpus(tiny_run, results,
 
 def test_memory_is_checked_where_the_workers_are(monkeypatch):
     """The card has 40 GB, and a worker's vectors take 134 MB."""
-    monkeypatch.setattr(resources, "memory_of_machine", lambda: 4 * 10**9)
+    monkeypatch.setattr(resources, "measure_main_memory", lambda: 4 * 10**9)
     with pretended_gpus():
         for fitting in ({"workers": 64}, {"workers": 512, "method": "allreduce"}):
             runner.check_machine(config.run_from({"paper": "acid", **fitting, **ON_GPU}))

@@ -73,7 +73,7 @@ def test_what_cannot_be_is_one_line(
 
     The line names one of the settings or the run.
     """
-    monkeypatch.setattr(resources, "memory_of_machine", lambda: 8 * 10**9)
+    monkeypatch.setattr(resources, "measure_main_memory", lambda: 8 * 10**9)
     small = {"workers": 4, "data.name": "digits", "model.name": "mlp", "optim.batch_size": 8}
     start = {} if "study" in asked else small
     values = asked if "paper" in asked else start | {"paper": "acid"} | asked

@@ -139,7 +139,7 @@ def old_and_new(monkeypatch):
 )
 def test_which_gpus_have_kernels(old_and_new, capability, works):
     old_and_new.setattr("torch.cuda.get_device_capability", lambda _: capability)
-    assert (not gpus.kernel_problem(0)) == works
+    assert (not gpus.explain_missing_kernels(0)) == works
 
 
 def test_only_the_chosen_gpu_counts(old_and_new, tiny_run):

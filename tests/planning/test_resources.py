@@ -49,7 +49,7 @@ EXCESS: list[tuple[dict[str, Any], str]] = [
 @pytest.fixture
 def small_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulate a machine with 8 GB of memory and 4 cores."""
-    monkeypatch.setattr(resources, "memory_of_machine", lambda: 8 * GB)
+    monkeypatch.setattr(resources, "measure_main_memory", lambda: 8 * GB)
     monkeypatch.setattr("os.cpu_count", lambda: 4)
 
 
@@ -104,10 +104,10 @@ def test_the_memory_of_a_job_is_its_limit(tmp_path: Path, monkeypatch: pytest.Mo
     limits = [tmp_path / "max", tmp_path / "bytes", tmp_path / "missing"]
     limits[0].write_text("max\n")
     monkeypatch.setattr(resources, "LIMITS", limits)
-    whole = resources.memory_of_machine()
+    whole = resources.measure_main_memory()
     assert whole > 0
     limits[1].write_text(f"{whole // 2}\n")
-    assert resources.memory_of_machine() == whole // 2
+    assert resources.measure_main_memory() == whole // 2
 
 
 @pytest.mark.parametrize(

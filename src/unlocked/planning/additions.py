@@ -21,15 +21,15 @@ from unlocked.settings import dotted, flatten, inside
 _EXAMPLE = "'acid_table_4 method=acid graph=ring with strength=0.25'"
 
 
-def plan_additions(plan: Planned, text: str, known: list[str]) -> Iterator[tuple[str, Addition]]:
+def plan_additions(plan: Planned, text: str, item_names: list[str]) -> Iterator[tuple[str, Addition]]:
     """Add the runs of all comparisons to the plan's possible ones. Yield each addition after the name of its item.
 
-    `known` are the names of all items, of which the plan may hold only some.
+    `item_names` are those of all items, of which the plan may hold only some.
     """
     for comparison in filter(str.strip, text.split(";")):
         selection, *methods = re.split(r"\s+with\s+", comparison.strip())
         names, _ = parse_words(selection)
-        if not methods or len(names) != 1 or names[0] not in known:
+        if not methods or len(names) != 1 or names[0] not in item_names:
             raise SettingError("compare", comparison, f"must be a table or figure, cells, and changes: {_EXAMPLE}")
         for method in methods if names[0] in plan.items else ():
             with inside("compare"):

@@ -25,29 +25,31 @@ def describe_training(group: str, runs: Sequence[Run]) -> str:
     papers = [PAPERS[group]] if group in PAPERS else [*PAPERS.values()]
     whose = "the paper's" if len(papers) == 1 else "the papers'"
     instead = (
-        "" if _data_names(runs) <= {name for paper in papers for name in paper.data} else f" in place of {whose} data"
+        ""
+        if _list_data_names(runs) <= {name for paper in papers for name in paper.data}
+        else f" in place of {whose} data"
     )
     nets = dict.fromkeys(networks.described(net.name, net.width) for run in runs if (net := run.network))
     shown = f": {'; '.join(nets)}" if len(nets) <= NETS else ""
     return f"On {describe_data(runs)}{instead}{shown}."
 
 
-def compare_settings(paper: str, theirs: str, runs: Sequence[Run], scale: Scale) -> str:
-    """Say whether the runs of one of a paper's own items have the paper's setting, which `theirs` describes."""
+def compare_settings(paper: str, paper_setting: str, runs: Sequence[Run], scale: Scale) -> str:
+    """Say whether the runs of a paper's table or figure have the paper's setting, which is given in words."""
     runs = [run for run in runs if run.data_set is not None]
     if not runs:
-        return f"The paper's setting: {theirs}."
-    if _trains_as_the_paper(scale, paper) and _data_names(runs) <= {*PAPERS[paper].data}:
-        return f"In the paper's setting: {theirs}."
+        return f"The paper's setting: {paper_setting}."
+    if _trains_as_the_paper(scale, paper) and _list_data_names(runs) <= {*PAPERS[paper].data}:
+        return f"In the paper's setting: {paper_setting}."
     nets = [net for run in runs if (net := run.network)]
     titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
     widths = [format_fraction(width) for width in sorted({net.width for net in nets})]
-    width = f" at width {join_words(widths)}" * (widths != ["1"])
+    width = "" if widths == ["1"] else f" at width {join_words(widths)}"
     pairs = {(describe_data([run]), epochs) for run in runs if (epochs := run.get("optim.epochs"))}
     epochs = list(dict.fromkeys(epochs for _, epochs in sorted(pairs)))  # in the order of the data sets
-    length = f"{join_words(f'{one:g}' for one in epochs)} epoch{'s' * (epochs != [1])}"
+    length = f"{join_words(f'{count:g}' for count in epochs)} {'epoch' if epochs == [1] else 'epochs'}"
     ours = f"{describe_data(runs)}, {join_words(titles)}{width}, {length}"
-    return f"Not the paper's setting: ours is {ours}; the paper's is {theirs}."
+    return f"Not the paper's setting: ours is {ours}; the paper's is {paper_setting}."
 
 
 def note_left_out(count: int) -> str:
@@ -57,15 +59,15 @@ def note_left_out(count: int) -> str:
 
 def _trains_as_the_paper(scale: Scale, paper: str) -> bool:
     """Return whether a scale's trainings have the settings of the scale `paper`."""
-    own = scale.papers[paper]
-    if not own.recipes or own.training.keys() - {"runtime"}:
+    ours = scale.papers[paper]
+    if not ours.recipes or ours.training.keys() - {"runtime"}:
         return False
-    theirs = load_scale("paper").papers[paper]
-    is_adjusted = own.adjustments and own.adjustments != theirs.adjustments
-    return not is_adjusted and all(own.get(name) == theirs.get(name) for name in ("large", "data_sets"))
+    full_size = load_scale("paper").papers[paper]
+    is_adjusted = ours.adjustments and ours.adjustments != full_size.adjustments
+    return not is_adjusted and all(ours.get(name) == full_size.get(name) for name in ("large", "data_sets"))
 
 
-def _data_names(runs: Iterable[Run]) -> set[str]:
+def _list_data_names(runs: Iterable[Run]) -> set[str]:
     return {data.name for run in runs if (data := run.data_set)}
 
 
@@ -77,6 +79,9 @@ def describe_data(runs: Iterable[Run]) -> str:
 def _name_data(data: Data) -> str:
     """Return the title of a data set and what the run changes: `CIFAR-10 (16×16, 6250 training images)`."""
     about = DATASETS[data.name]
-    changes = [f"{data.size}×{data.size}"] * (data.size not in (None, about.size))
-    changes += [f"{data.train_limit} training images"] * bool(data.train_limit)
-    return about.title + f" ({', '.join(changes)})" * bool(changes)
+    changes = []
+    if data.size not in (None, about.size):
+        changes.append(f"{data.size}×{data.size}")
+    if data.train_limit:
+        changes.append(f"{data.train_limit} training images")
+    return f"{about.title} ({', '.join(changes)})" if changes else about.title

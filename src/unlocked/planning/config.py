@@ -70,11 +70,14 @@ class OwnMethods(Settings):
 def read_runtime(words: Iterable[str]) -> dict[str, Any]:
     """Parse runtime settings. Those of `OwnMethods` stay text, and add up if they are repeated."""
     texts: dict[str, list[str]] = {}
+    others = []
     for word in words:
         key, _, text = word.partition("=")
-        key, text = (key, text) if key in dotted(OwnMethods) else ("", word)
-        texts.setdefault(key, []).append(text)
-    return join_own_methods(from_dotlist(texts.pop("", ())) | texts)
+        if key in dotted(OwnMethods):
+            texts.setdefault(key, []).append(text)
+        else:
+            others.append(word)
+    return join_own_methods(from_dotlist(others) | texts)
 
 
 def join_own_methods(runtime: Mapping[str, Any]) -> dict[str, Any]:
@@ -105,25 +108,25 @@ def _create_nodes(pickled: bytes) -> DictConfig:
     return DictConfig(pickle.loads(pickled))
 
 
-def resolver(scale: Scale) -> Callable[[Mapping[str, Any]], dict[str, Any]]:
+def build_resolver(scale: Scale) -> Callable[[Mapping[str, Any]], dict[str, Any]]:
     """Return a function that replaces references like `${scale.acid.workers}` in a mapping by the scale's values."""
-    known = _create_nodes(pickle.dumps({"scale": scale.plain()}))
+    root = _create_nodes(pickle.dumps({"scale": scale.plain()}))
 
-    def by_length(last: re.Match[str]) -> str:
-        return f"${{{last[1]}[{len(OmegaConf.select(known, last[1]) or ()) - 1}]}}"
+    def index_last(last: re.Match[str]) -> str:
+        return f"${{{last[1]}[{len(OmegaConf.select(root, last[1]) or ()) - 1}]}}"
 
     @functools.cache
-    def found(text: str) -> Any:
-        return to_plain(DictConfig({"value": LAST.sub(by_length, text)}, parent=known))["value"]
+    def resolve_text(text: str) -> Any:
+        return to_plain(DictConfig({"value": LAST.sub(index_last, text)}, parent=root))["value"]
 
-    def own(value: Any) -> Any:
+    def resolve(value: Any) -> Any:
         if isinstance(value, Mapping):
-            return {str(key): own(entry) for key, entry in value.items()}
+            return {str(key): resolve(entry) for key, entry in value.items()}
         if isinstance(value, list):
-            return [own(entry) for entry in value]
-        return found(value) if isinstance(value, str) and "${" in value else value
+            return [resolve(entry) for entry in value]
+        return resolve_text(value) if isinstance(value, str) and "${" in value else value
 
-    return lambda entries: {str(key): own(entry) for key, entry in entries.items()}
+    return lambda entries: {str(key): resolve(entry) for key, entry in entries.items()}
 
 
 @dataclass(frozen=True)
@@ -163,7 +166,7 @@ class ScaleHead(Settings):
 
     def seeds_of(self, claim: str) -> tuple[int, ...]:
         """Return the seeds of one claim's runs, with the additional ones if the claim is listed in `undecided`."""
-        return self.seeds_of_claims + self.more_seeds * (claim in self.undecided)
+        return self.seeds_of_claims + self.more_seeds if claim in self.undecided else self.seeds_of_claims
 
 
 @dataclass(frozen=True)
@@ -202,7 +205,7 @@ class Scale:
 
     def plain(self) -> dict[str, Any]:
         """Return all values as nested mappings, to which references like `${scale.acid.workers}` refer."""
-        return plain(self.head) | {key: plain(own) for key, own in self.papers.items()}
+        return plain(self.head) | {key: plain(paper_scale) for key, paper_scale in self.papers.items()}
 
 
 def scale_names() -> list[str]:
@@ -244,13 +247,13 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
 
 def read_recipes(paper: str) -> list[Recipe]:
     """Return the recipes in `configs/<paper>/recipes.yaml`. Where several fit a run, the later one counts."""
-    known = frozenset().union(*map(dotted, PAPERS[paper].kinds))
+    setting_names = frozenset().union(*map(dotted, PAPERS[paper].kinds))
     recipes = []
     for name, entry in read_yaml(CONFIGS / paper / "recipes.yaml").items():
         with inside(f"configs/{paper}/recipes.yaml: {name}"):
             recipes.append(build(Recipe, entry))
             for key in recipes[-1].when | recipes[-1].use:
-                choose("setting", key, known)
+                choose("setting", key, setting_names)
     return recipes
 
 
@@ -263,28 +266,29 @@ class RunFactory:
         shared = flatten(read_yaml(CONFIGS / paper.key / "training.yaml"))
         shared |= flatten(scale.papers[paper.key].training)
         shared |= {f"runtime.{key}": value for key, value in runtime.items()}
-        known = frozenset().union(*(dotted(kind) for kind in paper.kinds))
+        setting_names = frozenset().union(*(dotted(kind) for kind in paper.kinds))
         if scale.of_0_1_0:
-            gone = {
+            removed = {
                 key: value
                 for key, value in shared.items()
-                if key not in known and key in migrations.legacy_setting_names(paper.key)
+                if key not in setting_names and key in migrations.legacy_setting_names(paper.key)
             }
-            migrations.refuse_removed(paper.kinds[0], gone)
-            shared = {key: value for key, value in shared.items() if key not in gone}
+            migrations.refuse_removed(paper.kinds[0], removed)
+            shared = {key: value for key, value in shared.items() if key not in removed}
         shared = {key: migrations.RENAMED.get((key, str(value)), value) for key, value in shared.items()}
         for key in shared:
-            choose("setting", key, known)
+            choose("setting", key, setting_names)
         self.shared = shared | {"scale": scale.name}
         self._of_kind: dict[type[Run], dict[str, Any]] = {}
         self._of_scale = flatten(scale.papers[paper.key].training)
         self._recipes = read_recipes(paper.key) if scale.papers[paper.key].recipes else ()
         self._adjustments = [
-            Recipe(flatten(one.when), flatten(one.use), one.switch) for one in scale.papers[paper.key].adjustments
+            Recipe(flatten(recipe.when), flatten(recipe.use), recipe.switch)
+            for recipe in scale.papers[paper.key].adjustments
         ]
-        for key in (key for one in self._adjustments for key in one.when | one.use):
-            choose("adjustments", key, known)
-        self._seed_matters = any("seed" in one.when for one in (*self._recipes, *self._adjustments))
+        for key in (key for recipe in self._adjustments for key in recipe.when | recipe.use):
+            choose("adjustments", key, setting_names)
+        self._seed_matters = any("seed" in recipe.when for recipe in (*self._recipes, *self._adjustments))
         self._built: dict[str, Run] = {}  # by point without its seed, because a copy is much faster than a new run
 
     def run(self, point: Mapping[str, Any]) -> Run:
@@ -318,8 +322,8 @@ class RunFactory:
         """Return what the paper's recipes, where the scale is silent, and the scale's adjustments set for a run."""
 
         def is_on(recipe: Recipe) -> bool:
-            own = self.scale.papers[self.paper.key]
-            return not recipe.switch or (own.get(recipe.switch) and recipe.use.keys().isdisjoint(named))
+            paper_scale = self.scale.papers[self.paper.key]
+            return not recipe.switch or (paper_scale.get(recipe.switch) and recipe.use.keys().isdisjoint(named))
 
         def collect(recipes: Iterable[Recipe]) -> dict[str, Any]:
             fitting = (recipe for recipe in recipes if matches(settings, recipe.when) and is_on(recipe))
@@ -339,9 +343,8 @@ def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
         if key not in dotted(kind):
             beside = [name for name in dotted(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
             near = ", ".join(difflib.get_close_matches(key, beside, n=3, cutoff=0.0))
-            raise SettingError(
-                key, value, f"is no setting of {kind.__name__} ({first_line(kind)}){near and f'; near: {near}'}"
-            )
+            advice = f"; near: {near}" if near else ""
+            raise SettingError(key, value, f"is no setting of {kind.__name__} ({first_line(kind)}){advice}")
     return build(kind, nest(flat))
 
 
@@ -395,9 +398,9 @@ def build_stored_run(values: Mapping[str, Any], changes: Mapping[str, Any], wher
     """
     flat = {**flatten(migrations.check_format(values, where)), **changes}
     kind = pop_kind(flat)
-    flat, gone = migrations.without_idle(kind, flat, changes)
+    flat, absent = migrations.without_idle(kind, flat, changes)
     run, idle = build_run_dropping_unused(kind, flat, changes)
-    return run, [*gone, *idle]
+    return run, [*absent, *idle]
 
 
 def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str] = ()) -> Run:
@@ -420,14 +423,14 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
     if not asked:
         return run
     for name in asked:
-        choose("runtime", name, sorted(runtime_names(*PAPERS)))
-    own = {key: value for key, value in asked.items() if key in dotted(type(run.runtime))}
-    if unused := sorted(asked.keys() - own.keys()):
+        choose("runtime", name, sorted(list_runtime_names(*PAPERS)))
+    used = {key: value for key, value in asked.items() if key in dotted(type(run.runtime))}
+    if unused := sorted(asked.keys() - used.keys()):
         say(f"{path}: ignored, because they have no effect on this run: {', '.join(unused)}")
-    return replace(run, runtime=build(type(run.runtime), plain(run.runtime) | nest(own)))
+    return replace(run, runtime=build(type(run.runtime), plain(run.runtime) | nest(used)))
 
 
-def runtime_names(*papers: str) -> set[str]:
+def list_runtime_names(*papers: str) -> set[str]:
     """Return the names of all runtime settings (how a run is executed) that runs of these papers have."""
     names = (name for paper in papers for kind in PAPERS[paper].kinds for name in dotted(kind))
     return {name.removeprefix("runtime.") for name in names if name.startswith("runtime.")}

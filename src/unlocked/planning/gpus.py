@@ -18,7 +18,7 @@ DRIVERS = {"11": 450, "12": 525, "13": 580}  # oldest NVIDIA driver for each maj
 OTHER_TORCH = "install a torch built for it (docs/install.md)"
 
 
-def index_of(device: str) -> int:
+def parse_index(device: str) -> int:
     """Return the number of the GPU `cuda` or `cuda:N`."""
     return int(device.partition(":")[2] or 0)
 
@@ -28,20 +28,20 @@ def count() -> int:
     return torch.cuda.device_count() if torch.cuda.is_available() else 0
 
 
-def driver_problem() -> str:
+def explain_old_driver() -> str:
     """Return why CUDA does not start although there are GPUs, and what to do; an empty string in all other cases."""
-    if torch.cuda.is_available() or not (found := torch.cuda.device_count()):
+    if torch.cuda.is_available() or not (present := torch.cuda.device_count()):
         return ""
     cuda = torch.version.cuda or ""
     oldest = DRIVERS.get(cuda.partition(".")[0])
     needed = f"driver {oldest} or newer" if oldest else "a newer driver"
     return (
-        f"there is a driver for {plural(found, 'GPU')}, but torch's CUDA {cuda} does not start with it and needs "
+        f"there is a driver for {plural(present, 'GPU')}, but torch's CUDA {cuda} does not start with it and needs "
         f"{needed}: update the driver that nvidia-smi shows, or {OTHER_TORCH}"
     )
 
 
-def capability(index: int) -> tuple[int, int] | None:
+def read_capability(index: int) -> tuple[int, int] | None:
     """Return the compute capability of a GPU, e.g. (8, 0), or None if CUDA does not tell it."""
     try:
         major, minor = torch.cuda.get_device_capability(index)
@@ -50,29 +50,30 @@ def capability(index: int) -> tuple[int, int] | None:
     return major, minor
 
 
-def kernel_problem(index: int) -> str:
+def explain_missing_kernels(index: int) -> str:
     """Return a sentence if torch has no kernels for a GPU, else an empty string.
 
     Compiled kernels (`sm_86`) run on later GPUs of their major version, portable ones (`compute_86`) on all later GPUs.
     """
-    found = re.findall(r"(sm|compute)_(\d+)(\d)", " ".join(torch.cuda.get_arch_list()))
-    built = [(kind, (int(major), int(minor))) for kind, major, minor in found]
-    if not built or (own := capability(index)) is None:
+    architectures = re.findall(r"(sm|compute)_(\d+)(\d)", " ".join(torch.cuda.get_arch_list()))
+    built = [(kind, (int(major), int(minor))) for kind, major, minor in architectures]
+    if not built or (capability := read_capability(index)) is None:
         return ""
-    if any(version <= own and (kind == "compute" or version[0] == own[0]) for kind, version in built):
+    if any(version <= capability and (kind == "compute" or version[0] == capability[0]) for kind, version in built):
         return ""
     versions = ", ".join("{}.{}".format(*version) for version in sorted({version for _, version in built}))
-    return f"GPU {index} has compute capability {own[0]}.{own[1]}, this torch has kernels for {versions}: {OTHER_TORCH}"
+    major, minor = capability
+    return f"GPU {index} has compute capability {major}.{minor}, this torch has kernels for {versions}: {OTHER_TORCH}"
 
 
 def has_bfloat16(index: int) -> bool:
     """Return whether a GPU supports bfloat16 in hardware. torch's own function only looks at the current GPU."""
-    own = capability(index)
-    return own >= (8, 0) if own else bool(torch.cuda.is_bf16_supported(including_emulation=False))
+    version = read_capability(index)
+    return version >= (8, 0) if version else bool(torch.cuda.is_bf16_supported(including_emulation=False))
 
 
 def _list_used(device: str, processes: int) -> list[int]:
-    return list(range(min(processes, count()))) if device == "cuda" else [index_of(device)]
+    return list(range(min(processes, count()))) if device == "cuda" else [parse_index(device)]
 
 
 def measure_memory(device: str, processes: int) -> int:
@@ -86,15 +87,14 @@ def refuse_unusable(run: Run, processes: int) -> None:
     With `cuda`, the processes of a run are spread over all GPUs; with `cuda:N` they share one.
     """
     device = run.device
-    there = count()
-    if index_of(device) >= there:
-        advice = "use cuda" if there else driver_problem() or "use cpu"
-        numbered = ", because a Slurm job numbers its own GPUs from 0" * (there > 0 and "SLURM_JOB_ID" in os.environ)
-        raise SettingError(
-            "runtime.device", device, f"this machine has {plural(there, 'usable GPU')}: {advice}{numbered}"
-        )
+    usable = count()
+    if parse_index(device) >= usable:
+        advice = "use cuda" if usable else explain_old_driver() or "use cpu"
+        if usable and "SLURM_JOB_ID" in os.environ:
+            advice += ", because a Slurm job numbers its own GPUs from 0"
+        raise SettingError("runtime.device", device, f"this machine has {plural(usable, 'usable GPU')}: {advice}")
     used = _list_used(device, processes)
-    if not run.runtime.force and (problem := next(filter(None, map(kernel_problem, used)), "")):
+    if not run.runtime.force and (problem := next(filter(None, map(explain_missing_kernels, used)), "")):
         raise SettingError("runtime.device", device, problem)
     uses_nccl = getattr(run.runtime, "backend", "") == "nccl" and getattr(run, "method", "") == "allreduce"
     if uses_nccl and len(used) < processes:

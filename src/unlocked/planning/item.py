@@ -88,6 +88,8 @@ class Item:
 
 
 class Planned(Protocol):
+    """What selections, comparisons and studies read of a `Plan`."""
+
     scale: Scale
     overrides: tuple[str, ...]
     items: dict[str, Item]

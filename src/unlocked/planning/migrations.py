@@ -1,8 +1,8 @@
-"""The door for what people wrote for earlier releases: settings, scale files and published values.
+"""Converts what people wrote for earlier releases: settings, scale files and published values.
 
 Every stored file contains the number of its `format`; a file without one has format 1, that of release 0.1.0. Files are
 converted when they are read, and never changed on disk. A format newer than this version's is refused with a message.
-What trainings wrote enters by `store.migrations`.
+What trainings wrote is converted by `store.migrations`.
 """
 
 from __future__ import annotations
@@ -113,9 +113,9 @@ def check_format(values: Mapping[str, Any], where: Path | str, newest: int = FOR
 @functools.cache
 def legacy_setting_names(paper: str) -> frozenset[str]:
     """Return the dotted names of the settings that release 0.1.0 accepted for every run of a paper."""
-    specs = ((key, *own) for key, other in PAPERS.items() for kind in other.kinds for own in names(kind))
-    own = {name for key, name, spec in specs if not spec.rule.later and (key == paper or name.startswith(GROUPS))}
-    return frozenset(own | REMOVED.keys())
+    declared = ((key, *pair) for key, other in PAPERS.items() for kind in other.kinds for pair in names(kind))
+    first = {name for key, name, spec in declared if not spec.rule.later and (key == paper or name.startswith(GROUPS))}
+    return frozenset(first | REMOVED.keys())
 
 
 def without_idle(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]) -> tuple[dict[str, Any], list[str]]:
@@ -135,10 +135,10 @@ def without_idle(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]
 def refuse_removed(kind: type[Run], flat: Mapping[str, Any]) -> None:
     """Raise `RemovedSettingError` for the first removed setting or value that had an effect."""
     for key, value in flat.items():
-        gone = key in REMOVED and (same := REMOVED[key]) is not None and value not in same
-        if not gone and value in REMOVED_VALUES.get(key, ()) and key in dotted(kind):
-            gone = value not in (dict(names(kind))[key].rule.allowed() or ())
-        if gone:
+        is_removed = key in REMOVED and (same := REMOVED[key]) is not None and value not in same
+        if not is_removed and value in REMOVED_VALUES.get(key, ()) and key in dotted(kind):
+            is_removed = value not in (dict(names(kind))[key].rule.allowed() or ())
+        if is_removed:
             raise RemovedSettingError(key, value)
 
 
@@ -244,17 +244,17 @@ def upgrade_scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any
 
 def _upgrade_group(kind: type[Settings], values: Mapping[str, Any], prefix: str) -> tuple[dict[str, Any], list[str]]:
     """Convert a group in a paper's part of a scale. Returns its values, and the dotted names of those left out."""
-    known = {spec.name: spec for spec in specs(kind)}
+    fields = {spec.name: spec for spec in specs(kind)}
     accepted = {name.partition(".")[2] for name in REMOVED_SCALE_SETTINGS}
     accepted = accepted.union(*(dotted(paper.scale) for paper in PAPERS.values()))
     kept = {}
     idle = []
     for name, value in values.items():
-        if name not in known and f"{prefix}{name}" in accepted:
+        if name not in fields and f"{prefix}{name}" in accepted:
             idle.append(f"{prefix}{name}")
-        elif name in known and known[name].nested and isinstance(value, Mapping):
-            kept[name], more = _upgrade_group(known[name].kind, value, f"{prefix}{name}.")
-            idle += more
+        elif name in fields and fields[name].nested and isinstance(value, Mapping):
+            kept[name], idle_inside = _upgrade_group(fields[name].kind, value, f"{prefix}{name}.")
+            idle += idle_inside
         else:
             is_wrapped = isinstance(value, list) and [type(entry) for entry in value] == [list]
             kept[name] = value[0] if is_wrapped else value

@@ -25,7 +25,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import captions, chosen_rates, config, migrations, published, shipped_files
 from unlocked.planning.additions import plan_additions
-from unlocked.planning.config import CONFIGS, RunFactory, Scale, read_yaml, runtime_names
+from unlocked.planning.config import CONFIGS, RunFactory, Scale, list_runtime_names, read_yaml
 from unlocked.planning.item import Item as Item
 from unlocked.planning.schema import ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
 from unlocked.planning.selection import parse_words
@@ -36,7 +36,7 @@ from unlocked.settings import build, dotted, flatten, inside
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 CLAIM_VALUE = re.compile(r"\$\{claim\.(\w+)\}")
 _Point = dict[str, Any]  # the settings in which a run differs from the scale's `training`
-Resolved = Callable[[Mapping[str, Any]], dict[str, Any]]  # `config.resolver`
+Resolver = Callable[[Mapping[str, Any]], dict[str, Any]]  # `config.build_resolver`
 
 
 @dataclass(frozen=True)
@@ -62,7 +62,7 @@ def _insert_values(entry: Any, values: Mapping[str, Any]) -> Any:
         return entry
     if whole := CLAIM_VALUE.fullmatch(entry):
         return values[choose("values", whole[1], values)]
-    return CLAIM_VALUE.sub(lambda found: str(values[choose("values", found[1], values)]), entry)
+    return CLAIM_VALUE.sub(lambda match: str(values[choose("values", match[1], values)]), entry)
 
 
 def _choose_item(name: str, names: Iterable[str]) -> str:
@@ -93,39 +93,39 @@ class Plan:
         self.items: dict[str, Item] = {}
         self.claims: dict[str, Claim] = {}  # empty unless an item about claims is included
         self._ids: dict[tuple[Any, ...], str] = {}  # run ids by paper and grid point
-        self.factories = {key: self._base(key) for key in PAPERS}
+        self.factories = {key: self._build_factory(key) for key in PAPERS}
         if shipped := self.scale.head.shipped:
             choose(
                 "shipped", shipped, sorted(path.parent.name for path in paths.FIGURES.glob(f"*/{shipped_files.TABLE}"))
             )
         entries = {group: read_yaml(CONFIGS / group / "items.yaml") for group in (*PAPERS, CLAIMS)}
-        self._refuse_unknown(entries)
+        self._refuse_unknown_items(entries)
         for paper in PAPERS:
             self._check_thinning(paper, entries[paper])
-        known = [f"{group}_{key}" for group, own in entries.items() for key in own]
+        item_names = [f"{group}_{key}" for group, of_group in entries.items() for key in of_group]
         self.study: Study | None = None
         if study:
             file = read_study(study)
-            self._add_items(entries, [choose("study.like", parse_words(file.like)[0][0], known)])
+            self._add_items(entries, [choose("study.like", parse_words(file.like)[0][0], item_names)])
             self.study = plan_study(self, study, file)
             self.items = {}
             self.runs = self.possible_runs = self.study.runs
             return
-        self._add_items(entries, known if only is None else [_choose_item(name, known) for name in only])
-        self._add_comparisons(known)
+        self._add_items(entries, item_names if only is None else [_choose_item(name, item_names) for name in only])
+        self._add_comparisons(item_names)
         self.runs = self._collect_runs()
         if only is None:
-            self._tell_idle()
+            self._note_idle_settings()
 
     def _add_items(self, entries: Mapping[str, Mapping[str, Any]], names: Container[str]) -> None:
         """Add the named items and their runs. `entries` are the files `items.yaml` by group."""
-        resolve = config.resolver(self.scale)
+        resolve = config.build_resolver(self.scale)
         for group, of_group in entries.items():
             if chosen := [key for key in of_group if f"{group}_{key}" in names]:
                 self._read_items(group, of_group, chosen, resolve)
 
-    def _add_comparisons(self, known: list[str]) -> None:
-        for name, addition in [*plan_additions(self, self.runtime.get("compare", ""), known)]:
+    def _add_comparisons(self, item_names: list[str]) -> None:
+        for name, addition in [*plan_additions(self, self.runtime.get("compare", ""), item_names)]:
             item = self.items[name]
             runs = tuple(dict.fromkeys([*item.runs, *addition.runs.values()]))
             self.items[name] = replace(item, runs=runs, additions=(*item.additions, addition))
@@ -136,11 +136,11 @@ class Plan:
 
     def including(self, runs: Iterable[str]) -> Plan:
         """Return the plan with these of its possible runs, too, in every cell and curve that they belong to."""
-        more = {*runs}
+        added = {*runs}
         wider = {
-            name: item.showing(more.union(item.runs))
+            name: item.showing(added.union(item.runs))
             for name, item in self.items.items()
-            if more.intersection(item.possible_runs).difference(item.runs)
+            if added.intersection(item.possible_runs).difference(item.runs)
         }
         if not wider:
             return self
@@ -151,46 +151,46 @@ class Plan:
         plan.runs = plan._collect_runs()
         return plan
 
-    def _tell_idle(self) -> None:
+    def _note_idle_settings(self) -> None:
         """Print which user-defined `training` settings have no effect, because items set other values."""
         changed = flatten(config.from_dotlist(self.overrides))
         if self.scale.name not in config.SCALES:
-            own = {paper: {"training": scale.training} for paper, scale in self.scale.papers.items()}
-            changed = flatten(own) | changed
+            in_file = {paper: {"training": scale.training} for paper, scale in self.scale.papers.items()}
+            changed = flatten(in_file) | changed
         for key, value in changed.items():
             paper, _, name = key.partition(".training.")
+            runs = (run for run in self.runs.values() if run.paper == paper)
             if (
                 name
                 and not name.startswith("runtime.")
-                and all(flatten(run.identity()).get(name) != value for run in self._of_paper(paper))
+                and all(flatten(run.identity()).get(name) != value for run in runs)
             ):
                 say(f"{key} = {value!r} has no effect: every figure and table sets it itself")
-
-    def _of_paper(self, paper: str) -> list[Run]:
-        return [run for run in self.runs.values() if run.paper == paper]
 
     def _add_tried_runs(self, paper: str, patterns: Sequence[str]) -> list[str]:
         """Add the runs that chose the stored learning rates whose names match a pattern, and return their ids."""
         rates = [rate for rate in self.scale.rates[paper] if any(fnmatchcase(rate.name, like) for like in patterns)]
-        return [self._add(paper, point) for rate in rates for point in rate.list_points(self.scale.head.pilot_seeds)]
+        return [
+            self._add_run(paper, point) for rate in rates for point in rate.list_points(self.scale.head.pilot_seeds)
+        ]
 
-    def _base(self, paper: str) -> RunFactory:
-        """Return the settings shared by a paper's runs. Invalid ones are refused even if nothing is trained."""
-        base = RunFactory(PAPERS[paper], self.scale, self._runtime_of(paper))
+    def _build_factory(self, paper: str) -> RunFactory:
+        """Return the factory of a paper's runs. Invalid shared settings are refused even if nothing is trained."""
+        base = RunFactory(PAPERS[paper], self.scale, self._select_runtime(paper))
         with inside(f"{paper}.training"):
             base.run({})
         return base
 
-    def _runtime_of(self, paper: str) -> dict[str, Any]:
+    def _select_runtime(self, paper: str) -> dict[str, Any]:
         """Return the `runtime` settings that runs of this paper have. Refuse one that no paper has."""
         for name in self.runtime:
-            choose("runtime", name, sorted(runtime_names(*PAPERS) | dotted(config.OwnMethods)))
-        return {name: value for name, value in self.runtime.items() if name in runtime_names(paper)}
+            choose("runtime", name, sorted(list_runtime_names(*PAPERS) | dotted(config.OwnMethods)))
+        return {name: value for name, value in self.runtime.items() if name in list_runtime_names(paper)}
 
-    def _refuse_unknown(self, entries: Mapping[str, Mapping[str, Any]]) -> None:
+    def _refuse_unknown_items(self, entries: Mapping[str, Mapping[str, Any]]) -> None:
         """Raise `SettingError` if the scale changes an item that does not exist."""
-        for paper, own in self.scale.papers.items():
-            for key in own.items:
+        for paper, paper_scale in self.scale.papers.items():
+            for key in paper_scale.items:
                 choose(f"{paper}.items", key, entries[paper])
 
     def _check_thinning(self, paper: str, entries: Mapping[str, Any]) -> None:
@@ -198,24 +198,24 @@ class Plan:
         if not (rules := self.scale.papers[paper].thinning):
             return
         grids = [grid for entry in entries.values() for grid in entry.get("experiments", ())]
-        known: dict[str, set[str]] = {"item": {*entries}}
+        values_by_key: dict[str, set[str]] = {"item": {*entries}}
         for settings in (*(cell.settings for cell in published.read_cells(paper)), *grids):
             for key, value in settings.items():
-                known.setdefault(key, {"None"}).update(map(str, as_list(value)))
+                values_by_key.setdefault(key, {"None"}).update(map(str, as_list(value)))
         with inside(f"{paper}.thinning"):
             for key, value in (pair for rule in rules for pair in flatten(rule.when).items()):
-                allowed = sorted(known[choose("when", key, known)])
-                for one in as_list(value):
-                    choose(key, f"{one:g}" if isinstance(one, float) else str(one), allowed)
+                allowed = sorted(values_by_key[choose("when", key, values_by_key)])
+                for alternative in as_list(value):
+                    choose(key, f"{alternative:g}" if isinstance(alternative, float) else str(alternative), allowed)
 
-    def _read_items(self, group: str, entries: Mapping[str, Any], chosen: Iterable[str], resolved: Resolved) -> None:
+    def _read_items(self, group: str, entries: Mapping[str, Any], chosen: Iterable[str], resolve: Resolver) -> None:
         """Add the `chosen` items among the `entries` of a group's `items.yaml`, and their runs."""
         changes = self.scale.papers[group].items if group in PAPERS else {}
-        shared = self._read_claims(resolved) if group == CLAIMS else []
+        shared = self._read_claims(resolve) if group == CLAIMS else []
 
         @functools.cache
         def read_item(key: str) -> Item:
-            entry = resolved({key: {**entries[key], **changes.get(key, {})}})[str(key)]
+            entry = resolve({key: {**entries[key], **changes.get(key, {})}})[str(key)]
             with inside(f"configs/{group}/items.yaml: {key}"):
                 item = self._plan_item(group, str(key), build(ItemConfig, entry), "needs" in entries[key])
                 tables = [read_item(choose("cells_of", name, entries)) for name in item.config.cells_of]
@@ -228,29 +228,37 @@ class Plan:
     def _plan_item(self, group: str, key: str, entry: ItemConfig, has_grids: bool) -> Item:
         """Add the runs of an item and return it.
 
-        Its cells and curves are looked up among the runs of its `needs`. Those that are not found get the setting of
-        the nearest of these runs if the item `has_grids` at every scale, and else the scale's translation. A table
-        without `needs` computes its cells unless they are accuracies.
+        Its cells and curves are looked up among the runs of its `needs`. A missing one copies the most similar of
+        these runs if `items.yaml` itself has `needs` (`has_grids`); otherwise the scale translates its settings.
+        A table without `needs` is trained only if all its cells are accuracies, and else computes them.
         """
         seeds = self.scale.seeds[: entry.seeds]
         if entry.pilot and (tried := self._add_tried_runs(group, entry.pilot)):
             return Item(group, key, entry, tuple(dict.fromkeys(tried)))
-        points = (one for need in entry.needs for one in need.points(seeds, self.scale.papers[group], entry.regimes))
-        needed = {self._add(group, point): point for point in points}
+        points = (
+            grid_point
+            for need in entry.needs
+            for grid_point in need.points(seeds, self.scale.papers[group], entry.regimes)
+        )
+        needed = {self._add_run(group, point): point for point in points}
         cells = [cell for cell in published.read_cells(group) if cell.item == key]
-        curves = [TableCell(key, one, "accuracy", "") for grid in entry.experiments for one in expand_grid(grid)]
+        curves = [
+            TableCell(key, grid_point, "accuracy", "") for grid in entry.experiments for grid_point in expand_grid(grid)
+        ]
         if not (cells or curves) or not (needed or all(cell.metric == "accuracy" for cell in cells)):
             return Item(group, key, entry, tuple(needed), tuple(cells))
-        found = self._match_cells(group, [*curves, *cells], needed)
-        others = sorted(needed.keys() - {name for cell in found for name in cell.runs})
+        matched = self._match_cells(group, [*curves, *cells], needed)
+        others = sorted(needed.keys() - {name for cell in matched for name in cell.runs})
         if others and not curves and not self.scale.papers[group].tabulates_other_runs:
             right = f'is in no cell of this table; to add a row: --config compare="{group}_{key} CELLS with CHANGES"'
             raise SettingError("needs", others[0], right)
         if curves and others:
-            found = [replace(cell, refusal="its figure shows other runs" * (not cell.runs)) for cell in found]
+            matched = [replace(cell, refusal="" if cell.runs else "its figure shows other runs") for cell in matched]
         else:
-            found = [self._add_experiment(group, cell, seeds, needed, has_grids) for cell in found]
-        item = Item(group, key, entry, tuple(needed), tuple(found[len(curves) :]), curves=tuple(found[: len(curves)]))
+            matched = [self._add_experiment(group, cell, seeds, needed, has_grids) for cell in matched]
+        item = Item(
+            group, key, entry, tuple(needed), tuple(matched[len(curves) :]), curves=tuple(matched[: len(curves)])
+        )
         return item.showing({*needed, *self._list_default_runs(item)})
 
     def _match_cells(self, paper: str, cells: Sequence[TableCell], runs: Iterable[str]) -> list[TableCell]:
@@ -259,25 +267,25 @@ class Plan:
         matched = []
         for cell in cells:
             wanted = self.scale.papers[paper].translate(cell.settings) if settings else None
-            found = tuple(name for name, own in settings.items() if wanted is not None and matches(own, wanted))
-            matched.append(replace(cell, runs=found, possible=found))
+            fitting = tuple(name for name, of_run in settings.items() if wanted is not None and matches(of_run, wanted))
+            matched.append(replace(cell, runs=fitting, possible=fitting))
         return matched
 
     def _add_experiment(
         self, paper: str, cell: TableCell, seeds: Sequence[int], needed: Mapping[str, _Point], has_grids: bool
     ) -> TableCell:
         """Return a cell with a possible run for each seed, or with the reason why it cannot be trained."""
-        own = self.scale.papers[paper]
-        point = own.translate(cell.settings)
+        paper_scale = self.scale.papers[paper]
+        point = paper_scale.translate(cell.settings)
         if cell.runs:
             point = needed[cell.runs[0]]
         elif point is None:  # the scale names nothing that stands for this data set
             rest = {key: value for key, value in cell.settings.items() if key != "data.name"}
-            point = {**(own.translate(rest) or {}), "data.name": cell.settings["data.name"]}
+            point = {**(paper_scale.translate(rest) or {}), "data.name": cell.settings["data.name"]}
         elif needed and has_grids:
             point = self._adapt_nearest(paper, point, needed)
         try:
-            possible = [self._add(paper, point | {"seed": seed}) for seed in seeds]
+            possible = [self._add_run(paper, point | {"seed": seed}) for seed in seeds]
         except SettingError as error:
             if not needed and self._count_seeds(paper, cell) != 0:
                 raise
@@ -287,20 +295,22 @@ class Plan:
     def _adapt_nearest(self, paper: str, wanted: _Point, needed: Mapping[str, _Point]) -> _Point:
         """Return the grid point of the most similar of the `needed` runs, changed to the `wanted` settings."""
 
-        def compare(name: str) -> tuple[int, list[bool]]:
+        def measure_similarity(name: str) -> tuple[int, list[bool]]:
             run = self.possible_runs[name]
             return len(wanted.keys() & dotted(type(run))), [run.get(key) == value for key, value in wanted.items()]
 
-        point = needed[max(needed, key=compare)] | wanted
-        known = dotted(PAPERS[paper].kind_of(self.factories[paper].shared | point))
-        return {key: value for key, value in point.items() if key in known}
+        point = needed[max(needed, key=measure_similarity)] | wanted
+        of_kind = dotted(PAPERS[paper].kind_of(self.factories[paper].shared | point))
+        return {key: value for key, value in point.items() if key in of_kind}
 
     def _list_default_runs(self, item: Item) -> Iterator[str]:
         """Yield the runs of an item's cells and curves that are trained by default, besides its `needs`."""
         shipped = self._find_shipped(item.paper)
         if shipped and self._is_unchanged:
             yield from shipped_files.read_seconds(paths.FIGURES / shipped / shipped_files.TABLE)
-        elif not item.config.needs or (shipped and item.config.needs == _plan_scale(shipped)[item.name].config.needs):
+        elif not item.config.needs or (
+            shipped and item.config.needs == _plan_shipped_items(shipped)[item.name].config.needs
+        ):
             for cell in item.experiments:
                 yield from cell.possible[: self._count_seeds(item.paper, cell)]
 
@@ -316,41 +326,46 @@ class Plan:
 
     def _count_seeds(self, paper: str, cell: TableCell) -> int | None:
         """Return the most seeds with which an experiment is trained by default; None if there is no limit."""
-        own = self.scale.papers[paper]
-        if own.translate(cell.settings) is None:
+        paper_scale = self.scale.papers[paper]
+        if paper_scale.translate(cell.settings) is None:
             return 0
         if (shipped := self._find_shipped(paper)) and not self._is_unchanged:
-            theirs = _plan_scale(shipped)[f"{paper}_{cell.item}"].experiments
-            same = next((one for one in theirs if one.settings == cell.settings), None)
+            shipped_cells = _plan_shipped_items(shipped)[f"{paper}_{cell.item}"].experiments
+            same = next((other for other in shipped_cells if other.settings == cell.settings), None)
             return None if same is None or (same.runs and same.runs == same.possible) else len(same.runs)
         experiment = {**cell.settings, "item": cell.item}
-        return min((rule.seeds for rule in own.thinning if matches(experiment, flatten(rule.when))), default=None)
+        return min(
+            (rule.seeds for rule in paper_scale.thinning if matches(experiment, flatten(rule.when))), default=None
+        )
 
-    def _read_claims(self, resolved: Resolved) -> list[str]:
+    def _read_claims(self, resolve: Resolver) -> list[str]:
         """Fill `claims` and return the ids of the runs that they need."""
         head = self.scale.head
         entries = read_yaml(CONFIGS / "claims.yaml")
         for name in head.undecided:
             choose("undecided", name, entries)
-        for paper, own in self.scale.papers.items():
-            known = [key for key, entry in entries.items() if entry["paper"] == paper]
-            entries |= {choose(f"{paper}.claims", key, known): entries[key] | own.claims[key] for key in own.claims}
+        for paper, paper_scale in self.scale.papers.items():
+            of_paper = [key for key, entry in entries.items() if entry["paper"] == paper]
+            entries |= {
+                choose(f"{paper}.claims", key, of_paper): entries[key] | paper_scale.claims[key]
+                for key in paper_scale.claims
+            }
         for key, entry in entries.items():
             with inside(f"configs/claims.yaml: {key}"):
-                claim = build(ClaimConfig, resolved(_insert_values(entry, entry.get("values") or {})))
+                claim = build(ClaimConfig, resolve(_insert_values(entry, entry.get("values") or {})))
                 self.claims[str(key)] = self._plan_claim(str(key), claim)
         return [name for claim in self.claims.values() for name in claim.runs]
 
     def _plan_claim(self, key: str, claim: ClaimConfig) -> Claim:
         """Add the runs of a claim and return it, without limits that are the same as a deciding part at this scale."""
         head = self.scale.head
-        own = self.scale.papers[claim.paper]
-        parts = {name: self._part(name, part) for name, part in claim.parts.items()}
+        paper_scale = self.scale.papers[claim.paper]
+        parts = {name: self._build_part(name, part) for name, part in claim.parts.items()}
         deciding = {part.says for part in parts.values() if not part.limit}
         parts = {name: part for name, part in parts.items() if not (part.limit and part.says in deciding)}
         if self.scale.rates[claim.paper]:
             chosen_rates.check_seeds(head.pilot_seeds, claim.seeds)
-        points = (own.translate(experiment) for grid in claim.experiments for experiment in expand_grid(grid))
+        points = (paper_scale.translate(experiment) for grid in claim.experiments for experiment in expand_grid(grid))
         needs = [*claim.needs, *(Need(point) for point in points if point is not None)]
         added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
         runs = {name: self.possible_runs[name] for name in added}
@@ -359,7 +374,7 @@ class Plan:
             more_seeds = (claim.seeds or head.seeds_of_claims)[3:]
         return Claim(key, claim, parts, runs, more_seeds, published.read_cells(claim.paper), head.seeds)
 
-    def _part(self, name: str, entry: Mapping[str, Any]) -> Part:
+    def _build_part(self, name: str, entry: Mapping[str, Any]) -> Part:
         with inside(f"parts.{name}"):
             return build(Part, entry)
 
@@ -368,9 +383,9 @@ class Plan:
     ) -> Iterator[str]:
         for need in needs:
             for point in need.points(seeds, self.scale.papers[paper], regimes):
-                yield self._add(paper, point)
+                yield self._add_run(paper, point)
 
-    def _add(self, paper: str, point: Mapping[str, Any]) -> str:
+    def _add_run(self, paper: str, point: Mapping[str, Any]) -> str:
         """Add the run of a grid point if it is new, and return its id."""
         key = (paper, *sorted((name, str(value)) for name, value in point.items()))
         if key not in self._ids:
@@ -418,12 +433,12 @@ class Plan:
     def caption(self, item: Item) -> str:
         """Return the caption of an item. It begins with the data and the networks of its runs."""
         runs = [self.possible_runs[name] for name in item.without_additions().runs]
-        own = item.config
-        if own.paper_setting:
-            first = captions.compare_settings(item.paper, own.paper_setting.strip(), runs, self.scale)
+        entry = item.config
+        if entry.paper_setting:
+            first = captions.compare_settings(item.paper, entry.paper_setting.strip(), runs, self.scale)
         else:
             first = captions.describe_training(item.paper, runs)
-        sentences = [first, captions.note_left_out(item.left_out), own.note, own.caption]
+        sentences = [first, captions.note_left_out(item.left_out), entry.note, entry.caption]
         return re.sub(r"(?<![\d.])(\d+)\.0(?![\d.]\d|\d)", r"\1", " ".join(" ".join(sentences).split()))
 
     def describe(self, paper: str | None = None) -> dict[str, Any]:
@@ -437,14 +452,14 @@ class Plan:
             "about": self.scale.about,
             "items": [
                 {
-                    "name": i.name,
-                    "kind": i.config.kind,
-                    "label": i.config.label,
-                    "title": i.config.title,
-                    "runs": list(i.runs),
-                    "on_request": i.config.on_request,
+                    "name": item.name,
+                    "kind": item.config.kind,
+                    "label": item.config.label,
+                    "title": item.config.title,
+                    "runs": list(item.runs),
+                    "on_request": item.config.on_request,
                 }
-                for i in items
+                for item in items
             ],
             "runs": [
                 {"id": name, "paper": run.paper, "settings": run.identity(), **vars(costs[name])}
@@ -461,7 +476,7 @@ class Plan:
 
 
 @functools.cache
-def _plan_scale(shipped: str) -> dict[str, Item]:
+def _plan_shipped_items(shipped: str) -> dict[str, Item]:
     """Return the items of a shipped scale, whose choice of cells and seeds the changed scale follows."""
     return Plan(shipped).items
 

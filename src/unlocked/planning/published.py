@@ -47,16 +47,16 @@ def read_cells(paper: str) -> tuple[TableCell, ...]:
 @functools.lru_cache(maxsize=8)
 def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
     cells = []
-    known = frozenset().union(*(dotted(kind) for paper in PAPERS.values() for kind in paper.kinds))
+    setting_names = frozenset().union(*(dotted(kind) for paper in PAPERS.values() for kind in paper.kinds))
     remarks: set[str] = set()
     for number, row in csv_reader.read_rows(path, "published cells", CELL_COLUMNS, ("value", "deviation", "runs")):
         if not re.fullmatch(r"\w+_\w+", row["item"]):
             say(f"{path}, line {number}: left out, because {row['item']!r} is no table or figure, such as table_4")
             continue
-        remarks |= row.keys() - {*known, *CELL_COLUMNS}
+        remarks |= row.keys() - {*setting_names, *CELL_COLUMNS}
         if not row["value"]:
             raise DataError(f"{path}, line {number}: has no value")
-        settings = {name: parse_setting(text) for name, text in row.items() if text and name in known}
+        settings = {name: parse_setting(text) for name, text in row.items() if text and name in setting_names}
         repeats = int(float(row["runs"])) if row["runs"] else None
         cells.append(TableCell(row["item"], settings, row["metric"], row["value"], row["deviation"], repeats))
     if remarks:
@@ -80,17 +80,19 @@ def read_user_values(paper: str) -> list[Value]:
     """
     path = FOLDER / f"{paper}.csv"
     items = CONFIGS / paper / "items.yaml"
-    return [*_read(path, items, path.stat().st_mtime_ns, items.stat().st_mtime_ns)] if path.is_file() else []
+    if not path.is_file():
+        return []
+    return [*_read_user_values(path, items, path.stat().st_mtime_ns, items.stat().st_mtime_ns)]
 
 
 @functools.lru_cache(maxsize=8)
-def _read(path: Path, of: Path, *_changed: int) -> tuple[Value, ...]:
-    """Read the values in the file `path`; `of` is the YAML file that lists the paper's items.
+def _read_user_values(path: Path, items_file: Path, *_changed: int) -> tuple[Value, ...]:
+    """Read the values in the file `path`; `items_file` lists the paper's items.
 
     The result is cached, because every table needs it while Snakemake plans. `_changed` are the files' modification
     times, so that a changed file is read again.
     """
-    items = read_yaml(of)
+    items = read_yaml(items_file)
     values = []
     rows = csv_reader.read_rows(path, "published values", COLUMNS, ("value", "deviation"))
     for number, cells in migrations.upgrade_values(path, rows):
@@ -141,19 +143,19 @@ def add_published(table: Table, values: Sequence[Value]) -> Table:
         """Return a cell's labels with the paper's data set alone: `digits (paper: CIFAR-10)` as `CIFAR-10`."""
         return tuple(re.sub(r"^.* \(paper: (.*?)\)", r"\1", label.removesuffix(OURS)) for label in labels)
 
-    known = {locate(value["row"], value["column"]): value for value in values if value["checked"] != "no"}
+    by_place = {locate(value["row"], value["column"]): value for value in values if value["checked"] != "no"}
     given = dict(zip(table.columns, zip(*table.rows, strict=True), strict=True))
     columns: dict[str, tuple[bool, tuple[str, ...]]] = {}
     shown: list[Value] = []
     for name, numeric in zip(table.columns, table.numeric, strict=True):
         columns.setdefault(name, (numeric, given[name]))
-        theirs = [known.get(locate(row[0], name)) for row in table.rows]
-        if any(theirs):
+        of_column = [by_place.get(locate(row[0], name)) for row in table.rows]
+        if any(of_column):
             header = name.removesuffix(OURS) + PUBLISHED
-            pairs = zip(theirs, given.get(header, [NONE] * len(theirs)), strict=True)
+            pairs = zip(of_column, given.get(header, [NONE] * len(of_column)), strict=True)
             printed = (" ± ".join(filter(None, (v["value"], v["deviation"]))) if v else old for v, old in pairs)
             columns[header] = True, tuple(printed)
-            shown += filter(None, theirs)
+            shown += filter(None, of_column)
     numeric_columns, cells = zip(*columns.values(), strict=True)
     notes = list(table.notes)
     if shown:

@@ -53,7 +53,7 @@ def estimate_job(runs: Sequence[Run], attempt: int = 1) -> Resources:
     )
 
 
-def memory_of_machine() -> int:
+def measure_main_memory() -> int:
     """Return how much main memory this process and its children may use, in bytes."""
     import psutil
 
@@ -61,12 +61,12 @@ def memory_of_machine() -> int:
     return min([psutil.virtual_memory().total, *(int(text) for text in texts if text.isdigit())])
 
 
-def has_bfloat16(kind: str) -> bool:
+def has_bfloat16(device: str) -> bool:
     """Return whether a device of this machine (`cpu`, `cuda`, `cuda:1`, ...) supports bfloat16 in hardware."""
-    if kind != "cpu":
+    if device != "cpu":
         from unlocked.planning import gpus  # imports torch
 
-        return gpus.has_bfloat16(gpus.index_of(kind))
+        return gpus.has_bfloat16(gpus.parse_index(device))
     return not CPU.is_file() or bool(re.search(r"\b(avx512_bf16|amx_bf16|bf16)\b", CPU.read_text()))
 
 
@@ -81,27 +81,25 @@ def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
         right = "this machine has no units for it, and would take about ten times as long as with float32"
         raise SettingError("runtime.precision", precision, f"{right}: use float32, or --runtime force=true")
     cost = run.estimate()
-    have = memory_of_machine()
+    available = measure_main_memory()
     cores = os.cpu_count() or 1
-    need = cost.memory_mb * 2**20 * processes / run.processes
+    needed = cost.memory_mb * 2**20 * processes / run.processes
     force = "or --runtime force=true"
     if run.device != "cpu":
         from unlocked.planning import gpus  # imports torch
 
-        on_gpu = need - PROCESS_MB * 2**20 * processes
-        need -= on_gpu - (run.data_set.bytes if run.data_set else 0)  # images pass through main memory
-        if on_gpu > (there := gpus.measure_memory(run.device, processes)):
-            right = f"takes about {human_bytes(on_gpu)} of GPU memory, {run.device} has {human_bytes(there)}"
+        on_gpu = needed - PROCESS_MB * 2**20 * processes
+        needed -= on_gpu - (run.data_set.bytes if run.data_set else 0)  # images pass through main memory
+        if on_gpu > (gpu_memory := gpus.measure_memory(run.device, processes)):
+            right = f"takes about {human_bytes(on_gpu)} of GPU memory, {run.device} has {human_bytes(gpu_memory)}"
             raise SettingError("run", run.id, f"{right}: make it smaller, {force}")
     if run.runtime.threads > cores:
         raise SettingError(
             "runtime.threads", run.runtime.threads, f"this machine has {cores} cores: use as many, {force}"
         )
-    if need > have:
-        right = (
-            f"takes about {human_bytes(need)} of memory, this machine has {human_bytes(have)}: make it smaller, {force}"
-        )
-        raise SettingError("run", run.id, right)
+    if needed > available:
+        right = f"takes about {human_bytes(needed)} of memory, this machine has {human_bytes(available)}"
+        raise SettingError("run", run.id, f"{right}: make it smaller, {force}")
     if cost.seconds > MOST_DAYS * 86400 and not pauses:
         right = f"takes about {human_time(cost.seconds)}, more than {MOST_DAYS} days: make it smaller, {force}"
         raise SettingError("run", run.id, right)

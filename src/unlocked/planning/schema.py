@@ -14,11 +14,7 @@ from unlocked.planning import chosen_rates
 from unlocked.settings import Settings, setting
 
 UNITS = ("ratio", "percentage points", "exponent", "cosine", "rank correlation")
-
-
 PANELS = ("over_epochs", "over_time", "over_log_time", "final")
-
-
 SUFFIXES = {"figure": ("pdf", "png", "svg", "csv", "json"), "table": ("md", "tex", "csv", "json")}
 
 
@@ -38,13 +34,13 @@ class Need(Settings):
     grid: dict[str, Any] = setting(None, "settings of the runs", empty=dict)
     regimes: tuple[str, ...] = setting((), "training setups of the scale in which the grid is run")
 
-    def points(self, seeds: Sequence[int], own: PaperScale, regimes: Sequence[str] = ()) -> Iterator[dict[str, Any]]:
+    def points(self, seeds: Sequence[int], scale: PaperScale, regimes: Sequence[str] = ()) -> Iterator[dict[str, Any]]:
         """Yield the settings of each run: one training setup after the other, all seeds of a grid point in a row.
 
         `regimes` names the training setups if the need itself names none.
         """
         grid = {**self.grid, "seed": self.grid.get("seed", list(seeds))}
-        for regime in [chosen_rates.read_regime(own, name) for name in self.regimes or regimes] or [{}]:
+        for regime in [chosen_rates.read_regime(scale, name) for name in self.regimes or regimes] or [{}]:
             for point in expand_grid(grid):
                 yield regime | point
 

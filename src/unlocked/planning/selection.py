@@ -37,11 +37,13 @@ class Selected:
     @property
     def words(self) -> str:
         """A selection of this experiment: its item, and the settings in which the item's experiments differ."""
-        others = [other.settings for other in self.item.experiments]
-        own = {key: value for key, value in self.cell.settings.items() if any(one.get(key) != value for one in others)}
-        for other in (one for one in others if matches(one, own)):
-            own = own | {key: None for key in other if key not in self.cell.settings}
-        return _format_words([self.item.name], {key: [value] for key, value in own.items()})
+        settings = self.cell.settings
+        others = [cell.settings for cell in self.item.experiments]
+        telling = {key: value for key, value in settings.items() if any(other.get(key) != value for other in others)}
+        for other in others:
+            if matches(other, telling):
+                telling |= {key: None for key in other if key not in settings}
+        return _format_words([self.item.name], {key: [value] for key, value in telling.items()})
 
 
 def select_cells(plan: Planned, text: str, any_seed: bool = False) -> list[Selected]:
@@ -54,34 +56,34 @@ def select_cells(plan: Planned, text: str, any_seed: bool = False) -> list[Selec
         return _join_selections(select_cells(plan, part, any_seed) for part in text.split(";") if part.strip())
     names, wanted = parse_words(text)
     seeds = wanted.pop("seed", None)
-    found = _filter_cells(_list_candidates(plan, names), names, wanted)
+    cells = _filter_cells(_list_candidates(plan, names), names, wanted)
     if seeds is None:
-        return [Selected(i, cell, cell.possible if any_seed else cell.runs or cell.possible[:1]) for i, cell in found]
-    seed_of = {name: plan.possible_runs[name].seed for _, cell in found for name in cell.possible}
+        return [Selected(i, cell, cell.possible if any_seed else cell.runs or cell.possible[:1]) for i, cell in cells]
+    seed_of = {name: plan.possible_runs[name].seed for _, cell in cells for name in cell.possible}
     for seed in seeds:
-        if seed not in (known := sorted({*seed_of.values()})):
-            more = "" if seed in plan.scale.seeds else "; the scale's setting `seeds` adds others"
-            raise SettingError("seed", seed, f"these cells have the seeds {known}{more}")
+        if seed not in (possible_seeds := sorted({*seed_of.values()})):
+            advice = "" if seed in plan.scale.seeds else "; the scale's setting `seeds` adds others"
+            raise SettingError("seed", seed, f"these cells have the seeds {possible_seeds}{advice}")
     return [
         Selected(item, cell, tuple(name for name in cell.possible if seed_of[name] in seeds), tuple(seeds))
-        for item, cell in found
+        for item, cell in cells
     ]
 
 
 def _join_selections(selections: Iterable[list[Selected]]) -> list[Selected]:
     """Return each cell once, with the runs of all selections that have it."""
     joined: dict[str, Selected] = {}
-    for one in itertools.chain(*selections):
-        before = joined.get(one.words, one)
-        runs = tuple(name for name in one.cell.possible if name in (*before.runs, *one.runs))
-        seeds = tuple(sorted({*before.seeds, *one.seeds})) if before.seeds and one.seeds else ()
-        joined[one.words] = Selected(one.item, one.cell, runs, seeds)
+    for selected in itertools.chain(*selections):
+        before = joined.get(selected.words, selected)
+        runs = tuple(name for name in selected.cell.possible if name in (*before.runs, *selected.runs))
+        seeds = tuple(sorted({*before.seeds, *selected.seeds})) if before.seeds and selected.seeds else ()
+        joined[selected.words] = Selected(selected.item, selected.cell, runs, seeds)
     return list(joined.values())
 
 
 def note_unmatched(text: str, cells: Iterable[Selected]) -> list[str]:
     """Return a line for each table, figure or paper that a text names but that has none of the cells."""
-    matched = {name for one in cells for name in (one.item.name, one.item.paper)}
+    matched = {name for selected in cells for name in (selected.item.name, selected.item.paper)}
     return [f"nothing of {name} is selected: ask for it alone" for name in parse_words(text)[0] if name not in matched]
 
 
@@ -114,13 +116,13 @@ def _list_candidates(plan: Planned, names: Sequence[str]) -> list[tuple[Item, Ta
         if name in plan.items and name not in items:
             raise SettingError("cells", name, "has no published cells or trained curves: build it as a target")
         choose("cells", name, [*PAPERS, *items])
-    found = []
+    candidates = []
     for item in items.values():
         if item.name in names:
-            found += [(item, cell) for cell in item.experiments]
+            candidates += [(item, cell) for cell in item.experiments]
         elif item.paper in (names or PAPERS) and item.config.kind == "table":
-            found += [(item, cell) for cell in item.cells if cell.metric == "accuracy"]
-    return found
+            candidates += [(item, cell) for cell in item.cells if cell.metric == "accuracy"]
+    return candidates
 
 
 def _filter_cells(
@@ -129,12 +131,12 @@ def _filter_cells(
     """Return the candidates with the wanted settings, or raise `SettingError` with the nearest selection."""
     described = [{**cell.settings, "published": parse_setting(cell.value or "none")} for _, cell in candidates]
     for key, values in wanted.items():
-        choose("cells: setting", key, [*dict.fromkeys(name for one in described for name in one), "seed"])
-        known = dict.fromkeys(_format_value(one.get(key)) for one in described)
+        choose("cells: setting", key, [*dict.fromkeys(name for settings in described for name in settings), "seed"])
+        allowed = dict.fromkeys(_format_value(settings.get(key)) for settings in described)
         for value in values:
-            choose(f"cells: {key}", _format_value(value), known)
-    if found := [pair for pair, one in zip(candidates, described, strict=True) if matches(one, wanted)]:
-        return found
-    nearest = max(described, key=lambda one: sum(one.get(key) in values for key, values in wanted.items()))
+            choose(f"cells: {key}", _format_value(value), allowed)
+    if matching := [pair for pair, settings in zip(candidates, described, strict=True) if matches(settings, wanted)]:
+        return matching
+    nearest = max(described, key=lambda settings: sum(settings.get(key) in values for key, values in wanted.items()))
     instead = _format_words(names, {key: [nearest[key]] for key in wanted if key in nearest})
     raise SettingError("cells", _format_words(names, wanted), f"matches no cell; the nearest is {instead!r}")

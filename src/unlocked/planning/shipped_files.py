@@ -1,4 +1,4 @@
-"""Finds a scale's table of runs, and reads what planning needs of it without pandas."""
+"""Finds a scale's files, shipped or built, and reads what planning needs of its table of runs without pandas."""
 
 from __future__ import annotations
 
@@ -25,17 +25,19 @@ def find_file(figures: Path, path: str | Path) -> Path:
     An installed package finds its shipped file if none was built in the current folder.
     """
     usual, partial = (
-        paths.current_path(paths.FIGURES / own) if figures == paths.writable_path(paths.FIGURES) else figures / own
-        for own in (path, Path(PARTIAL.name, path))
+        paths.current_path(paths.FIGURES / relative)
+        if figures == paths.writable_path(paths.FIGURES)
+        else figures / relative
+        for relative in (path, Path(PARTIAL.name, path))
     )
     return partial if partial.is_file() and not usual.exists() else usual
 
 
 def find_table(figures: Path, scale: Scale) -> Path:
     """Return the scale's table of runs in a folder of figures or, if that has none, the shipped one."""
-    own = figures / scale.name / TABLE
+    built = figures / scale.name / TABLE
     shipped = (paths.FIGURES if scale.head.shipped == scale.name else PARTIAL) / scale.name / TABLE
-    return shipped if shipped.is_file() and not own.is_file() else own
+    return shipped if shipped.is_file() and not built.is_file() else built
 
 
 def list_tables(figures: Path, scale: Scale) -> list[Path]:
@@ -46,8 +48,8 @@ def list_tables(figures: Path, scale: Scale) -> list[Path]:
 
 def list_packs(table: Path) -> list[Path]:
     """Return the files with the records of a table's runs, in the order in which they were added."""
-    paths = (table.with_suffix(".zip"), *sorted(table.parent.glob(f"{table.stem}-[0-9][0-9][0-9].zip")))
-    return list(filter(Path.is_file, paths))
+    packs = (table.with_suffix(".zip"), *sorted(table.parent.glob(f"{table.stem}-[0-9][0-9][0-9].zip")))
+    return list(filter(Path.is_file, packs))
 
 
 def read_packed_ids(pack: Path) -> set[str]:
@@ -62,7 +64,7 @@ def is_shipped(figures: Path, scale: Scale) -> bool:
 
 
 def read_seconds(table: Path) -> Mapping[str, float]:
-    """Return the finished runs of such a table with the seconds that each took on a CPU, or 0; none without a file."""
+    """Return the finished runs in a table with the seconds that each took on a CPU, or 0; none without a file."""
     return _read_seconds(table.absolute(), table.stat().st_mtime_ns) if table.is_file() else {}
 
 

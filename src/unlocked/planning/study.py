@@ -91,7 +91,9 @@ class Arm:
         if not self.candidates[0].trials:
             return self.candidates[0]
         stable = [candidate for candidate in self.candidates if not math.isnan(candidate.score(accuracies))]
-        return max(stable, key=lambda one: one.score(accuracies)) if stable and self.is_tuned(accuracies) else None
+        if not (stable and self.is_tuned(accuracies)):
+            return None
+        return max(stable, key=lambda candidate: candidate.score(accuracies))
 
 
 @dataclass(frozen=True)
@@ -121,7 +123,7 @@ class Study:
     def is_at_edge(self, key: str, value: Any) -> bool:
         """Return whether a value is the smallest or the largest of several numbers that were tried."""
         grid = self.file.tune[key]
-        return len(grid) > 1 and all(type(one) in (int, float) for one in grid) and value in (min(grid), max(grid))
+        return len(grid) > 1 and all(type(tried) in (int, float) for tried in grid) and value in (min(grid), max(grid))
 
 
 def read_study(path: Path) -> StudyFile:

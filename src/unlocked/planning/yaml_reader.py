@@ -68,8 +68,8 @@ def _list_names(node: yaml.Node | None) -> list[str]:
         return []
     below = [(str(key.value), _list_names(value)) for key, value in node.value]
     below = [(key, inner) for key, inner in below if key != "<<"]  # merged values are there to be changed
-    names = [name for key, inner in below for name in [f"{key}.{one}" for one in inner] or [key]]
+    names = [name for key, inner in below for name in [f"{key}.{leaf}" for leaf in inner] or [key]]
     for counted in (Counter(key for key, _ in below), Counter(names)):
-        for name in (name for name, count in counted.items() if count > 1):
-            raise ValueError(f"sets {name} twice in the block from line {node.start_mark.line + 1}: keep one")
+        if repeated := [name for name, count in counted.items() if count > 1]:
+            raise ValueError(f"sets {repeated[0]} twice in the block from line {node.start_mark.line + 1}: keep one")
     return names

@@ -89,7 +89,7 @@ def _gpu() -> Finding:
     """Name the GPUs, and say why torch cannot use some of them."""
     if not gpus.count():
         return Finding(
-            "gpu", "none that torch can use; the quick and reduced scales run without", gpus.driver_problem()
+            "gpu", "none that torch can use; the quick and reduced scales run without", gpus.explain_old_driver()
         )
     try:
         found = [torch.cuda.get_device_properties(index) for index in range(gpus.count())]
@@ -102,7 +102,7 @@ def _gpu() -> Finding:
 
 def _gpu_problem(index: int) -> str:
     """Return why nothing can be computed on a GPU, e.g. because it is taken or full; an empty string if it works."""
-    if problem := gpus.kernel_problem(index):
+    if problem := gpus.explain_missing_kernels(index):
         return problem
     try:
         torch.ones(1, device=f"cuda:{index}").sum().item()

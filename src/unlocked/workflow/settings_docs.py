@@ -2,41 +2,68 @@
 
 from __future__ import annotations
 
-import dataclasses
+import itertools
 import json
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
+from dataclasses import MISSING
 
 from unlocked.papers import PAPERS
-from unlocked.papers.run import Run
+from unlocked.papers.run import PaperScale, Run
 from unlocked.planning.config import ROOT, OwnMethods, ScaleHead, first_line
-from unlocked.settings import Spec, names, specs
+from unlocked.settings import Spec, dotted, names, specs
 from unlocked.workflow.setup import WorkflowSettings
 
 PAGE = ROOT / "docs" / "settings.md"
 TYPES = {int: "integer", float: "number", bool: "boolean", str: "string", dict: "object"}
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
 RUNTIMES = [*dict.fromkeys(spec.kind for kind in KINDS for spec in specs(kind) if spec.name == "runtime"), OwnMethods]
-HEAD = ("setting", "type", "default", "allowed", "meaning", "of")
+HEAD = ("setting", "default", "values", "meaning", "of")
+GENEROUS = 1e5  # upper bounds from here on only catch slips, and are not shown
 Declared = Iterable[tuple[str, Spec]]  # pairs of dotted name and declaration
+Row = tuple[str, ...]
 
 
-def render_table(*owners: Declared) -> str:
+def format_values(spec: Spec) -> str:
+    """Return what a setting accepts, e.g. `number >0 or null`."""
+    rule = spec.rule
+    most = None if rule.most is None or rule.most >= GENEROUS else rule.most
+    bounds = {">": rule.above, "≥": rule.least, "<": rule.below, "≤": most}
+    limits = ", ".join(f"{sign}{bound:g}" for sign, bound in bounds.items() if bound is not None)
+    pattern = f"`{rule.pattern}`".replace("|", "\\|") if rule.pattern else ""
+    text = ", ".join(rule.allowed() or ()) or pattern or f"{TYPES.get(spec.kind, 'settings')} {limits}".strip()
+    if spec.many:
+        text = f"list of {text}"
+    return f"{text} or null" if spec.optional else text
+
+
+def list_rows(declared: Declared) -> list[Row]:
+    rows: list[Row] = []
+    for name, spec in declared:
+        default = json.dumps({} if spec.default is MISSING else spec.default)
+        rows.append((f"`{name}`", f"`{default}`", format_values(spec), spec.rule.says))
+    return rows
+
+
+def format_numbers(numbers: list[int]) -> str:
+    """Return ascending numbers with ranges, e.g. `1–3, 7`."""
+    ranges = [[*group] for _, group in itertools.groupby(numbers, lambda number: number - numbers.index(number))]
+    return ", ".join(f"{first}–{rest[-1]}" if rest else str(first) for first, *rest in ranges)
+
+
+def render_table(*owners: list[Row], without: Container[Row] = ()) -> str:
     """Return a Markdown table of the settings of one or more owners, e.g. kinds of run.
 
     A setting that means the same for several owners has one row. Its last column names them by their number, starting
     at 1.
     """
-    having: dict[tuple[str, ...], list[str]] = {}
-    for number, declared in enumerate(owners, 1):
-        for name, spec in declared:
-            kind = "list of " * spec.many + TYPES.get(spec.kind, "settings") + " or null" * spec.optional
-            allowed = ", ".join(spec.rule.allowed() or ()) or spec.rule.range() or spec.rule.pattern or ""
-            default = {} if spec.default is dataclasses.MISSING else spec.default
-            cells = f"`{name}`", kind, f"`{json.dumps(default)}`", allowed.replace("|", "\\|"), spec.rule.says
-            having.setdefault(cells, []).append(str(number))
-    rows = [(*cells, "all" if len(who) == len(owners) else ", ".join(who)) for cells, who in having.items()]
-    columns = len(HEAD) - (len(owners) == 1)
-    return "".join(f"| {' | '.join(row[:columns])} |\n" for row in (HEAD, ["---"] * len(HEAD), *rows))
+    having: dict[Row, list[int]] = {}
+    for number, rows in enumerate(owners, 1):
+        for row in rows:
+            if row not in without:
+                having.setdefault(row, []).append(number)
+    body = [(*row, "all" if len(who) == len(owners) else format_numbers(who)) for row, who in having.items()]
+    columns = len(HEAD) if len(owners) > 1 else len(HEAD) - 1
+    return "".join(f"| {' | '.join(row[:columns])} |\n" for row in (HEAD, ["---"] * len(HEAD), *body))
 
 
 def is_fixed(spec: Spec) -> bool:
@@ -45,8 +72,8 @@ def is_fixed(spec: Spec) -> bool:
 
 
 def about(kind: type[Run]) -> str:
-    chosen = ", ".join(f"{spec.name} = {spec.default}" for spec in specs(kind) if is_fixed(spec))
-    return f"`{kind.__name__}`: {first_line(kind)}" + f" ({chosen})" * bool(chosen)
+    chosen = ", ".join(f"{spec.name}={spec.default}" for spec in specs(kind) if is_fixed(spec))
+    return f"`{kind.__name__}`: {first_line(kind)}" + (f" ({chosen})" if chosen else "")
 
 
 def free_settings(kind: type[Run]) -> list[tuple[str, Spec]]:
@@ -55,17 +82,22 @@ def free_settings(kind: type[Run]) -> list[tuple[str, Spec]]:
 
 
 def render_page() -> str:
-    parts = [ABOUT]
+    trainings = [list_rows(free_settings(kind)) for kind in KINDS if "data.name" in dotted(kind)]
+    shared = [row for row in trainings[0] if all(row in rows for rows in trainings)]
+    parts = [ABOUT, render_table(shared)]
     for key, paper in PAPERS.items():
         kinds = "".join(f"{number}. {about(kind)}\n" for number, kind in enumerate(paper.kinds, 1))
+        tables = [list_rows(free_settings(kind)) for kind in paper.kinds]
+        without_network = {row for rows in tables if rows not in trainings for row in rows}
         parts.append(f"## {paper.title}\n\n`paper: {key}`. Kinds of run:\n\n{kinds}")
-        parts.append(render_table(*map(free_settings, paper.kinds)))
+        parts.append(render_table(*tables, without={*shared} - without_network))
     runtimes = "".join(f"{number}. {first_line(cls)}\n" for number, cls in enumerate(RUNTIMES, 1))
-    parts += [RUNTIME, runtimes, render_table(*map(names, RUNTIMES))]
-    scales = [pair for key, paper in PAPERS.items() for pair in names(paper.scale, f"{key}.")]
-    return "\n".join(
-        [*parts, SCALES, render_table([*names(ScaleHead), *scales]), WORKFLOW, render_table(names(WorkflowSettings))]
-    )
+    parts += [RUNTIME, runtimes, render_table(*(list_rows(names(cls)) for cls in RUNTIMES))]
+    scales = [*names(ScaleHead), *names(PaperScale, "<paper>.")]
+    for key, paper in PAPERS.items():
+        scales += [(f"{key}.{name}", spec) for name, spec in names(paper.scale) if name not in dotted(PaperScale)]
+    parts += [SCALES, render_table(list_rows(scales)), WORKFLOW, render_table(list_rows(names(WorkflowSettings)))]
+    return "\n".join(parts)
 
 
 ABOUT = """# Settings
@@ -85,6 +117,12 @@ A value comes from the last of these places that sets it:
 6. the grid of a figure, table or claim. Here, a setting that the kind of run does not have is an error.
 
 If the grid sets no learning rate, the one in `configs/pilot/<scale>.yaml` is used, if there is one.
+
+Numbers also have a generous upper bound, which an error names.
+
+## All trainings
+
+Runs that train a network have these settings, and those of their paper below.
 """
 RUNTIME = """## How runs are executed
 

@@ -117,7 +117,7 @@ def read_setup(values: Mapping[str, Any]) -> Setup:
     if study:
         values = _add_study(values, study)
     runtime = {key: value for key, value in values.items() if key not in dotted(WorkflowSettings)}
-    known = sorted(dotted(WorkflowSettings) | dotted(config.OwnMethods) | config.runtime_names(*PAPERS))
+    known = sorted(dotted(WorkflowSettings) | dotted(config.OwnMethods) | config.list_runtime_names(*PAPERS))
     for key in runtime:
         if key.partition(".")[0] in {*PAPERS, *dotted(config.ScaleHead)}:
             raise SettingError("--config", key, f'is a setting of the scale: --config set="{key}=..."')
