@@ -29,7 +29,7 @@ GB = 10**9
 RESNET = {"data.name": "fashion_mnist", "model.name": "resnet18", "optim.batch_size": 128}
 EXCESS: list[tuple[dict[str, Any], str]] = [
     ({"runtime.threads": 5}, "4 cores"),
-    ({"data.size": 4096}, "GB of memory, this machine has 8.0 GB"),
+    ({"data.size": 4096}, "GB of memory, this machine has 8 GB"),
     ({"model.name": "resnet18", "model.width": 64}, "GB of memory"),
     ({"workers": 100_000, "optim.epochs": 600}, "GB of memory"),
     ({"workers": 100_000, "optim.epochs": 600, "method": "baseline", "graph": "complete"}, "GB of memory"),

@@ -263,8 +263,8 @@ class Results:
         return {"method": arm.method, **({self.study.varied: arm.column} if self.study.varied else {})}
 
     def _finish(self, figure: Figure, numbers: pd.DataFrame) -> output.Figure:
-        for ax in figure.axes:
-            if self.study.varied and not ax.get_subplotspec().is_first_col():
+        for place, ax in enumerate(figure.axes):
+            if place % len(self.study.columns):
                 ax.set_ylabel("")
         style.finish(figure)
         return output.Figure(figure, numbers)
