@@ -233,17 +233,17 @@ def study(arguments: argparse.Namespace) -> None:
 
 def cells(arguments: argparse.Namespace) -> None:
     """List cells of the papers with the published value, ours, the cost here and the command that trains them."""
-    from unlocked.report import _cells
+    from unlocked.report.cells import format_cells, list_cells
 
     sources = read_sources(arguments)
     selection = " ".join(arguments.selection)
-    rows = _cells.list_cells(sources, selection)
-    print(json.dumps(rows, indent=1) if arguments.json else _cells.format_cells(sources, rows, selection))
+    rows = list_cells(sources, selection)
+    print(json.dumps(rows, indent=1) if arguments.json else format_cells(sources, rows, selection))
 
 
 def curves(arguments: argparse.Namespace) -> int:
     """Compare runs with the published curves of forward gradients; --out draws both. Exits with 1 if one differs."""
-    from unlocked.report._check_report import print_check
+    from unlocked.report.check_report import print_check
 
     return 0 if print_check(read_sources(arguments), " ".join(arguments.selection), arguments.out) else 1
 
@@ -260,7 +260,7 @@ def item(arguments: argparse.Namespace) -> int:
 
 def draw_item(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     """Create one figure or table. The message of any error names it."""
-    from unlocked.report._pending import MissingRuns, write_placeholder
+    from unlocked.report.pending import MissingRuns, write_placeholder
 
     if plan.only_shipped or plan.scale.head.shipped == plan.scale.name:
         from unlocked.report.redraw import build
@@ -296,7 +296,7 @@ def runs(arguments: argparse.Namespace) -> None:
 def claims(arguments: argparse.Namespace) -> None:
     """Judge the papers' claims by the recorded and shipped runs; without records, show the stored verdicts."""
     from unlocked.analysis import claims, power
-    from unlocked.items._copies import note_copies
+    from unlocked.items.copies import note_copies
     from unlocked.store.record import to_frames
 
     sources = read_sources(arguments, ["claims_verdicts"])

@@ -483,7 +483,7 @@ def test_a_scale_with_other_nets_has_verdicts_all_the_same() -> None:
     """A part that needs runs which the scale does not have is "not run" and says why. Other parts are judged."""
     plan = Plan("quick", ["seeds=[0]", "acid.training.model.name=conv"], only=["claims_verdicts"])
     rows = claims.table(plan.claims, frames())
-    unlike = rows[rows["reason"].str.contains("must be one of those it needs", regex=False)]
+    unlike = rows[rows["reason"] == claims.NO_SUCH_RUNS]
     assert len(unlike)
     assert {*unlike["verdict"]} == {"not run"}
     assert "not run" not in {*rows.query("id == 'A6'")["verdict"]}

@@ -14,9 +14,9 @@ from scales import read_plan
 from unlocked import cli
 from unlocked.items import style
 from unlocked.items.frames import Frames
-from unlocked.papers.forward_gradient import _curves, _distances, network
+from unlocked.papers.forward_gradient import curve_distances, network, published_curves
 from unlocked.planning.config import run_from
-from unlocked.report import _check, build
+from unlocked.report import build, curve_check
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import integrity, record
 from unlocked.training import runner
@@ -63,27 +63,29 @@ def test_the_recorded_cosine_is_the_measured_one(space):
 def test_smoothing_has_the_windows_and_epochs_of_the_paper(space, curve):
     values = np.random.default_rng(0).random(1000)
     history = make_history(values, "recent_cosine", 0).assign(run="a")
-    ours = _curves.smooth_frames(Frames(pd.DataFrame({"space": [space]}, ["a"]), history)).history.set_index("step")
-    for point in _curves.read_published().query(f"curve == {curve}").itertuples():
+    ours = published_curves.smooth_frames(Frames(pd.DataFrame({"space": [space]}, ["a"]), history)).history.set_index(
+        "step"
+    )
+    for point in published_curves.read_published().query(f"curve == {curve}").itertuples():
         mean = values[int(point.first_step) // 39 : int(point.step) // 39].mean()
         assert ours.loc[point.step, ["value", "epoch"]].tolist() == pytest.approx([mean, point.epoch])
 
 
 def test_steps_that_were_not_recorded_give_no_mean():
     history = make_history(np.ones(60)).query("step > 78")
-    assert _curves.smooth_history(history, None)["step"].min() > _curves.WINDOW
+    assert published_curves.smooth_history(history, None)["step"].min() > published_curves.WINDOW
 
 
 def test_a_record_of_an_earlier_release_is_smoothed_by_epochs():
     history = pd.DataFrame({"step": 390 * np.arange(7), "metric": "test_loss", "index": -1, "value": np.arange(7.0)})
-    assert _curves.smooth_history(history, None)["ours"].tolist() == [1, 1.5, 2, 2.5, 3, 4]
+    assert published_curves.smooth_history(history, None)["ours"].tolist() == [1, 1.5, 2, 2.5, 3, 4]
 
 
 def test_every_published_curve_over_time_has_a_run():
     plan = read_plan("paper")
-    runs = [plan.runs[name] for item in _check.FIGURES for name in plan.items[item].runs]
-    found = {curve for run in runs if not run.seed for curve in _curves.select_published(run)["curve"]}
-    published = _curves.read_published()
+    runs = [plan.runs[name] for item in curve_check.FIGURES for name in plan.items[item].runs]
+    found = {curve for run in runs if not run.seed for curve in published_curves.select_published(run)["curve"]}
+    published = published_curves.read_published()
     assert found == {*published.dropna(subset="step")["curve"]}
     assert published["curve"].nunique() == 144
 
@@ -102,21 +104,26 @@ def test_the_tolerance_is_three_times_the_distance_between_seeds(offset, verdict
     """Seeds at 0, 0.01 and 0.02 are 0.01414 apart. The second point has no seeds, and so no say."""
     histories = pd.concat(make_history([0.01 * seed]).assign(run=seed) for seed in range(3))
     frames = Frames(pd.DataFrame([LOCAL] * 3), histories)
-    points = _distances.pair_points(make_history([2.13525 + offset, 9]), LOCAL, _distances.measure_seeds(frames))
-    assert _distances.measure_distances(points)["verdict"].tolist() == [verdict, "not judged"]
-    assert _distances.find_rejection(points) == (39 if verdict == "differs" else None)
-    assert not _distances.measure_seeds(frames.where(frames.runs.index < 2))
+    points = curve_distances.pair_points(
+        make_history([2.13525 + offset, 9]), LOCAL, curve_distances.measure_seeds(frames)
+    )
+    assert curve_distances.measure_distances(points)["verdict"].tolist() == [verdict, "not judged"]
+    assert not curve_distances.measure_seeds(frames.where(frames.runs.index < 2))
 
 
 def test_seeds_that_were_added_after_a_miss_do_not_widen_the_tolerance():
-    frames = record.to_frames(_check.load_shipped())
+    frames = record.to_frames(curve_check.load_shipped())
     planned = frames.where((frames.column("model.name") == "resnet18_8") | (frames.column("seed") == 0))
-    assert _check.measure_shipped_seeds() == _distances.measure_seeds(planned) != _distances.measure_seeds(frames)
+    assert (
+        curve_check.measure_shipped_seeds()
+        == curve_distances.measure_seeds(planned)
+        != curve_distances.measure_seeds(frames)
+    )
 
 
 def test_each_point_is_told_once():
-    shipped = next(one for one in _check.load_shipped() if one.run.get("guess") == "global")
-    commentary = _check.Commentary(shipped.run)
+    shipped = next(one for one in curve_check.load_shipped() if one.run.get("guess") == "global")
+    commentary = curve_check.Commentary(shipped.run)
     told = [commentary.list_lines(make_history([2.0] * n).to_dict("records"), False) for n in (1, 2, 3)]
     assert "so far it differs" in told[-1].pop()
     assert told == [
@@ -142,16 +149,22 @@ def test_the_command_judges_the_shipped_run_and_can_fail(tmp_path, capsys, monke
     assert cli.main([*words, "--out", str(tmp_path / "new" / "check.png")]) == 0
     assert re.search(r"\(shipped\) agrees with the published curves in its first \d+ steps\n$", capsys.readouterr().out)
     assert (tmp_path / "new" / "check.png").stat().st_size > 10_000
-    published = _curves.read_published()
-    monkeypatch.setattr(_curves, "read_published", lambda: published.assign(published=published["published"] + 0.3))
+    published = published_curves.read_published()
+    monkeypatch.setattr(
+        published_curves, "read_published", lambda: published.assign(published=published["published"] + 0.3)
+    )
     assert cli.main(words) == 1
     assert "differs from the published curves" in capsys.readouterr().out
 
 
 def test_the_half_epoch_of_the_readmes_check_agrees():
-    (shipped,) = (one for one in _check.load_shipped() if one.run_id.startswith("global-local-activity-cnn-b8-s0-"))
-    distances = _distances.measure_distances(_check.pair_points(shipped.history.query("step <= 195"), shipped.run))
-    assert _check.state_verdict(distances) == "agrees with the published curves in its first 195 steps"
+    (shipped,) = (
+        one for one in curve_check.load_shipped() if one.run_id.startswith("global-local-activity-cnn-b8-s0-")
+    )
+    distances = curve_distances.measure_distances(
+        curve_check.pair_points(shipped.history.query("step <= 195"), shipped.run)
+    )
+    assert curve_check.state_verdict(distances) == "agrees with the published curves in its first 195 steps"
 
 
 @pytest.mark.slow

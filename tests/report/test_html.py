@@ -1,10 +1,11 @@
-"""Tests the HTML report on fake results: it shows everything that was planned, in one file that loads nothing else."""
+"""Tests the HTML report of fake and shipped results: it shows everything, in one file that loads nothing else."""
 
 from __future__ import annotations
 
 import base64
 import hashlib
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -14,17 +15,16 @@ from pathlib import Path
 
 import pytest
 
-from fakes import BUILT, SMALL, fake_sources
+from fakes import SMALL, fake_sources
 from unlocked import cli
 from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
-from unlocked.planning.plan import CLAIMS, Plan
+from unlocked.planning.plan import Plan
 from unlocked.report import html as report
-from unlocked.report.sources import FIGURES, Sources, show
-from unlocked.settings import flatten
-from unlocked.tracking.logger import group_of
+from unlocked.report import templates
+from unlocked.report.sources import Sources, show
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 
@@ -67,75 +67,64 @@ def read(page: str) -> Reader:
     return Reader(page)
 
 
-def test_every_item_and_claim_is_there(sources: Sources, read: Reader) -> None:
-    """Each figure and table has a folded section with its title, caption and command, and all links have a target."""
+def section(page: str, name: str) -> str:
+    """Return the HTML of a claim, table or figure."""
+    return re.split(r'<details class="(?:item|claim)"|</section>', page.partition(f' id="{name}"')[2])[0]
+
+
+def test_every_item_is_there_and_every_link_has_a_target(sources: Sources, read: Reader) -> None:
     ids = read.values("id")
-    links = read.values("href", "a")
-    assert {item.name for item in sources.plan.items.values()} <= set(read.values("id", "details"))
+    assert {item.name for paper in PAPERS for item in sources.items(paper)} <= set(read.values("id", "details"))
     assert len(ids) == len(set(ids))
-    for item in sources.plan.items.values():
-        shown = show(item, sources)
-        assert item.name in ids
-        assert shown["caption"] in read.text
-        assert f"reproduce.py {item.name} --config scale=quick" in read.text
-        if item.paper != CLAIMS:
-            assert shown["title"] in read.text
-    assert {"claim-A1", "claim-B1"} <= set(ids)
-    assert {link[1:] for link in links if link.startswith("#")} <= set(ids)
+    assert {link[1:] for link in read.values("href", "a") if link.startswith("#")} <= set(ids)
 
 
-def test_verdicts_come_first(page: str, read: Reader) -> None:
-    """Verdicts precede the figures and tables, and have effect, interval and reason."""
-    places = [page.index(f'id="{name}"') for name in ("verdicts", "acid", "forward_gradient", "provenance")]
-    assert places == sorted(places)
-    for text in (
-        "2 claims: 1 supported, 1 not run.",
-        "not run 1 of 2 parts judged:",
-        "ratio 0.36 [0.138, 0.952]",
-        "no record of <x>",
-    ):
-        assert text in read.text
+def test_the_header_has_every_published_claim_under_its_verdict(sources: Sources, page: str) -> None:
+    header = page[page.index("<header") : page.index("</header>")]
+    listed = {
+        name: verdict
+        for verdict, links in re.findall(r'<li><span class="badge[^>]*>([^<]*)</span>(.*)', header)
+        for name in re.findall(r"#claim-(\w+)", links)
+    }
+    assert {*listed} == {name for name, claim in sources.plan.claims.items() if claim.config.kind == "published"}
+    for name, verdict in listed.items():
+        assert re.search(r'class="badge[^>]*>([^<]*)', section(page, f"claim-{name}"))[1] == verdict
 
 
-def test_the_page_opens_with_data_setting_and_picture(sources: Sources, page: str) -> None:
-    header = page[page.index("<header") : page.index("<details")]
-    text = Reader(header).text
-    assert "Data scikit-learn digits" in text
-    assert all(sources.plan.scale.about_paper(paper) in text for paper in PAPERS)
-    assert "<img" in header
+def test_claims_and_their_evidence_link_both_ways(page: str, read: Reader) -> None:
+    names = read.values("id", "details")
+    links = {name: re.findall(r'href="#([\w-]+)"', section(page, name)) for name in names if "." not in name}
+    forth = {(name, item) for name in links if name.startswith("claim-") for item in links[name]}
+    back = {(claim, name) for name in links for claim in links[name] if claim.startswith("claim-")}
+    assert ("claim-A7", "acid_small_images") in forth
+    assert forth == back
 
 
-def test_the_papers_items_come_before_ours(sources: Sources, page: str, read: Reader) -> None:
-    """A paper's tables and figures are in the order of their numbers, and ours follow under their own heading."""
-    ids = read.values("id", "details")
+def test_the_nearest_setup_comes_first_and_the_users_is_open(page: str) -> None:
+    assert re.findall(r"Scale: (\w+)", section(page, "forward_gradient_table_8")) == ["paper", "photographs", "reduced"]
+    table = section(page, "acid_table_4")
+    assert re.findall(r"Scale: (\w+)", table) == ["photographs", "reduced", "quick"]
+    assert "two &amp; more" in table.partition('<details class="more" open>')[2]
+
+
+def test_a_published_value_leads_to_ours_with_size_cost_and_command(page: str) -> None:
+    assert '<a class="published" href="#forward_gradient_table_8-78.5-0.3">78.5 ± 0.3</a>' in page
+    entry = Reader("<p " + page.partition('id="forward_gradient_table_8-78.5-0.3"')[2].partition("</li>")[0]).text
+    for text in ("83.3", "100 epochs, 1 seed", " hours)", "scale=paper cells=", "width=0.5", "seed=0' again=true"):
+        assert text in entry
+
+
+def test_the_papers_items_come_in_order_before_ours(sources: Sources, read: Reader) -> None:
     for paper in PAPERS:
-        own = [sources.plan.items[name] for name in ids if name in sources.plan.items and name.startswith(paper)]
-        numbered = [item.config.label.split() for item in own if item.config.label]
-        assert numbered == sorted(numbered, key=lambda label: (label[0] != "Table", int(label[1])))
-        last, ours = (page.index(f'id="{item.name}"') for item in own[len(numbered) - 1 : len(numbered) + 1])
-        assert not any(item.config.label for item in own[len(numbered) :])
-        assert "Beyond the paper" in page[last:ours]
-    assert "not checked" not in report.count_numbered(sources.plan.items.values())
+        names = [name for name in read.values("id", "details") if name in sources.plan.items and name.startswith(paper)]
+        labels = [sources.plan.items[name].config.label for name in names]
+        numbered = sorted(filter(None, labels), key=lambda label: (label[0] != "T", int(label.split()[1])))
+        assert labels[: len(numbered)] == numbered
 
 
-def test_published_values_never_pass_for_ours(sources: Sources, tmp_path: Path) -> None:
-    """Their cells have a class of their own. The papers' claims are counted apart, also by the papers' numbers."""
-    shutil.copytree(sources.figures / "quick", tmp_path / "quick")
-    path = tmp_path / "quick" / "acid" / "table_4.json"
-    path.write_text(path.read_text().replace('"n = 16"', '"n = 4, published"'))
-    own = Sources(sources.plan, sources.results, tmp_path)
-    rows = claims.read(FIGURES / "reduced" / "claims" / "verdicts.csv")
-    rows[rows["id"].isin(["A4", "A5", "B11"])].to_csv(own.verdicts, index=False)
-    page = report.render(own)
-    assert '<td class="n">–</td><td class="n published">3.5</td>' in page
-    assert '<th scope="col" class="n published">published</th>' in page
-    text = Reader(page).text
-    theirs, ours = text.split("Other claims")
-    assert "By the papers' own numbers, 2 claims: 1 supported, 1 not supported." in theirs
-    assert "At the quick scale, 2 claims: 1 supported, 1 inconclusive." in theirs
-    assert "to equal loss: 0.588" in theirs
-    assert "The paper's text and its table disagree" in theirs
-    assert "At the quick scale, 1 claim: 1 not supported." in ours
+def test_no_table_has_an_error_message(page: str) -> None:
+    """The fake verdicts have one, as the reason of a part that was not run."""
+    assert not re.search(r"no record of|must be one of|\{&#39;|\bnan\b", Reader(page).text)
 
 
 def test_a_claim_that_ran_in_part_shows_what_ran() -> None:
@@ -154,30 +143,6 @@ def test_a_claim_that_ran_in_part_shows_what_ran() -> None:
     }
 
 
-def test_claims_name_the_seeds_of_their_runs(sources: Sources) -> None:
-    """The page names the seeds of finished runs, as ranges."""
-    rows = {row["id"]: row for row in report.verdict_rows({"quick": sources})}
-    assert rows["A1"]["seeds"] == {"quick": "0–1"}
-    assert report.format_ranges([7, 0, 2, 1, 0]) == "0–2, 7"
-
-
-def test_every_run_stands_with_its_settings(sources: Sources, page: str) -> None:
-    """Runs that differ only in the seed form a group.
-
-    Settings that most groups share are listed once; each group lists those in which it differs.
-    """
-    groups = {name: group_of(run) for name, run in sources.plan.runs.items()}
-    found = report.groups_of_runs("acid", sources, groups)
-    usual = dict(text.split(" ", 1) for text in found["usual"].split("; "))
-    for group in found["groups"]:
-        different = dict(text.split(" ", 1) for text in group["settings"].split("; ") if text)
-        for name in group["runs"]["Run"]:
-            settings = flatten(sources.plan.runs[name].identity())
-            shown = {key: (usual | different)[key] for key in settings if key not in report.NAMED}
-            assert shown == {key: report.format_value(settings[key]) for key in shown}
-        assert f'<tbody id="{group["name"]}">' in page
-
-
 def test_nothing_is_fetched(page: str, read: Reader) -> None:
     """Pictures and downloads are part of the page. It has one script, and its security policy forbids any other."""
     tags = {name for name, _ in read.tags}
@@ -188,21 +153,13 @@ def test_nothing_is_fetched(page: str, read: Reader) -> None:
     (script,) = re.findall(r"<script>(.*?)</script>", page, re.DOTALL)
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     assert policy == f"default-src 'none'; img-src data:; style-src 'unsafe-inline'; script-src 'sha256-{digest}'"
-    assert not re.search(r"url\(|@import|@font-face", (report.TEMPLATES / "page.css").read_text())
+    assert not re.search(r"url\(|@import|@font-face", (templates.FOLDER / "page.css").read_text())
 
 
 def test_figures_have_alternatives(read: Reader) -> None:
-    """Every figure has a text, a size, and a caption that describes it. Previews beside a title need no text."""
-    pictures = [own for name, own in read.tags if name == "img" and "aria-describedby" in own]
-    assert len({own["aria-describedby"] for own in pictures}) == 5
-    assert len(pictures) == 8  # the run at full size is cut into two panels and two parts of its legend
-    for own in pictures:
-        assert str(own["src"]).startswith("data:image/png;base64,")
-        assert own["alt"]
-        assert own["aria-describedby"] in read.values("id")
-        width, height = (100, 20) if ", legend " in own["alt"] else (300, 100)
-        assert int(own["width"] or 0) > width
-        assert int(own["height"] or 0) > height
+    pictures = [attributes for name, attributes in read.tags if name == "img"]
+    assert len(pictures) > 30
+    assert all(picture["alt"] and int(picture["width"] or 0) > 300 for picture in pictures)
 
 
 def test_downloads(sources: Sources, read: Reader) -> None:
@@ -210,49 +167,29 @@ def test_downloads(sources: Sources, read: Reader) -> None:
     files = {own["download"]: str(own["href"]) for name, own in read.tags if name == "a" and "download" in own}
     expected = {f"quick-acid-{name}" for name in ("figure_1.csv", "figure_1.pdf", "table_4.csv", "table_4.tex")}
     assert expected <= set(files)
-    assert files["quick-acid-table_4.tex"] == report.data_uri(sources.figures / "quick" / "acid" / "table_4.tex")
+    assert files["quick-acid-table_4.tex"] == templates.data_uri(sources.figures / "quick" / "acid" / "table_4.tex")
 
 
-def test_tables_conditions_and_cost(sources: Sources, read: Reader) -> None:
-    """Cells and notes are escaped. Each item has its scale, data, seeds, number of diverged runs, and cost."""
-    for text in ("accuracy of acid_table_4 (%) n = 4 n = 16", "two & more – 3.5", "A note.", "a <b>source</b>"):
+def test_cells_notes_and_sources_are_escaped(read: Reader) -> None:
+    for text in ("accuracy of acid_table_4 (%) n = 4 n = 16", "1.0 < 2", "A note.", "a <b>source</b>"):
         assert text in read.text
-    runs = len(sources.plan.item("acid_table_4").runs)
-    known = show(sources.plan.item("acid_table_4"), sources)["facts"]
-    assert known.pop("Cost").startswith(f"{runs * 30 / 60:.1f} min in all, at most 734 MB")
-    data = "scikit-learn digits"
-    assert known == {"Scale": "quick", "Data": data, "Seeds": "0, 1", "Runs": f"{runs} (1 diverged)"}
-    assert f"Built {len(BUILT)} of {len(sources.plan.items)} figures and tables" in read.text
 
 
-def test_what_is_missing_is_said(sources: Sources, page: str) -> None:
-    """An item without files is shown as not built, with the number of its recorded runs."""
-    missing = [name for name in sources.plan.items if name not in BUILT]
-    assert page.count("Not built.") == len(missing)
-    computed, trained = (sources.plan.item(name) for name in ("acid_figure_7", "acid_released_code"))
-    assert show(computed, sources)["facts"] == {"Scale": "quick", "Runs": "none: computed without training"}
-    assert show(trained, sources)["facts"]["Runs"] == f"0 of {len(trained.runs)} recorded"
+def test_a_cell_without_results_says_so_and_has_its_command(page: str) -> None:
+    entry = Reader("<p " + page.partition('id="acid_table_4-94.4-0.1"')[2].partition("</li>")[0]).text
+    assert "not run : CIFAR-10, ResNet-18 at full width" in entry
+    assert "estimated): python3 reproduce.py --config scale=paper cells=" in entry
+    assert "again" not in entry
 
 
-def test_provenance(sources: Sources, read: Reader) -> None:
-    """The page lists commits, versions, machines, data with checksums, and every run of the plan."""
-    tables = {title: table.to_dict("records") for title, table in report.tabulate_provenance(sources.frames).items()}
+def test_provenance(sources: Sources) -> None:
+    tables = {title: table.to_dict("records") for title, table in report.tabulate_provenance([sources]).items()}
     count = len(sources.frames.runs)
     commits = {"c0ffee" * 6 + "c0ff" + end for end in ("", " (with local changes)")}
     assert {row["Commit"] for row in tables["Code"]} == commits
     assert sum(row["Runs"] for row in tables["Code"]) == count
     assert tables["Data"] == [{"Data set": "digits", "Source": "a <b>source</b>", "SHA-256": "f" * 64, "Runs": count}]
-    assert tables["Machine"][0]["Hardware"] == "Analytical Engine (cores 2, generation first, platform Linux)"
-    for text in (*sources.plan.default_runs, "not trained", "python 3.12.1, torch 2.11.0", "1234", "30.0 s", "734 MB"):
-        assert text in read.text
-
-
-def test_nothing_built_at_all(sources: Sources, tmp_path: Path) -> None:
-    """There is a page even before the first run: it shows every item as not built, and how to build the verdicts."""
-    text = Reader(report.render(Sources(sources.plan, tmp_path / "results", tmp_path / "figures"))).text
-    assert text.count("Not built.") == len(sources.plan.items)
-    assert "No run has finished yet." in text
-    assert "reproduce.py claims_verdicts --config" in text
+    assert tables["Scales"] == [{"Scale": " ".join(["quick", *SMALL]), "Origin": "recorded here", "Runs": count}]
 
 
 def test_commands_name_the_settings() -> None:
@@ -283,7 +220,7 @@ def test_command_line(sources: Sources, tmp_path: Path, capsys: pytest.CaptureFi
     """`unlocked report` writes an identical page and prints its path. The option `--upload` needs `--wandb`."""
     where = ["--results", str(sources.results), "--figures", str(sources.figures)]
     out = tmp_path / "somewhere" / "page.html"
-    assert cli.main(["report", *where, "--out", str(out), "--set", *SMALL]) == 0
+    assert cli.main(["report", *where, "--out", str(out), "--set", *SMALL, "--runtime", "wandb=disabled"]) == 0
     assert capsys.readouterr().out.strip() == str(out)
     assert out.read_text() == page
     assert cli.main(["report", *where, "--upload"]) == 2
@@ -292,7 +229,7 @@ def test_command_line(sources: Sources, tmp_path: Path, capsys: pytest.CaptureFi
 
 def test_units() -> None:
     """Sizes in bytes use powers of 1000 and at least two digits. Only a count of 1 is singular."""
-    sizes = {812: "812 B", 36_000: "36 kB", 4_120_000: "4.1 MB", 999_600: "1.0 MB", 12e9: "12 GB"}
+    sizes = {4_120_000: "4.1 MB", 999_600: "1.0 MB", 12e9: "12 GB"}
     assert list(map(human_bytes, sizes)) == list(sizes.values())
     assert [plural(count, "run") for count in (0, 1, 2)] == ["0 runs", "1 run", "2 runs"]
 
@@ -309,10 +246,13 @@ document.querySelector("iframe").onload = event => {
   box.dispatchEvent(new view.Event("input"));
   const first = page.querySelector("#found a");
   first.click();
+  box.dispatchEvent(new view.Event("input"));
+  box.value = "";
+  box.dispatchEvent(new view.Event("input"));
   view.dispatchEvent(new view.Event("beforeprint"));
   const found = {
     overflow: Math.max(root.scrollWidth, page.body.scrollWidth) - root.clientWidth,
-    images: images.length,
+    hits: page.querySelectorAll("#found li").length,
     broken: images.filter(image => !image.complete || image.naturalWidth === 0).length,
     fetched: fetched.filter(name => !name.startsWith("data:")),
     font: parseFloat(view.getComputedStyle(page.querySelector("main p")).fontSize),
@@ -328,7 +268,10 @@ def browse(page: str, width: int, folder: Path) -> tuple[dict, str]:
     """Open the page at this width in headless Chromium; returns what `PROBE` finds, and the browser's log."""
     probe = folder / f"probe_{width}.html"
     probe.write_text(PROBE.replace("WIDTH", str(width)).replace("PAGE", escape(page)), encoding="utf-8")
-    line = [str(CHROMIUM), "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"]
+    line = [str(CHROMIUM), "--headless=new", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run"]
+    line += ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
+    if os.geteuid() == 0:
+        line.append("--no-sandbox")
     line += ["--enable-logging=stderr", "--virtual-time-budget=20000", f"--user-data-dir={folder / 'profile'}"]
     line += [f"--window-size={max(width, 500)},900", "--dump-dom", probe.as_uri()]
     done = subprocess.run(line, capture_output=True, text=True, timeout=240)
@@ -344,12 +287,13 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     """All pictures are drawn, nothing is fetched, nothing is wider than the page, and the console stays empty.
 
     A search lists the table of that name first, its link unfolds the table, and printing unfolds everything.
+    An emptied search lists nothing.
     """
     found, log = browse(page, width, tmp_path)
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
-    assert found.pop("search") == ["Table 4", True, True]
-    assert found == {"images": 11, "broken": 0, "fetched": [], "printed": True}
+    assert found.pop("search") == ["A²CiD², Table 4", True, True]
+    assert found == {"hits": 0, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
 
 

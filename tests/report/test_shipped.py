@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shutil
 from collections import Counter
 from pathlib import Path
@@ -16,8 +15,7 @@ from scales import read_plan
 from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
-from unlocked.planning.plan import Plan
-from unlocked.report import gallery, html, runs_table
+from unlocked.report import gallery, runs_table
 from unlocked.report.sources import Sources, read_runs, show
 from unlocked.store.integrity import folder_of
 from unlocked.tracking import sync
@@ -31,33 +29,6 @@ TABLE = pd.read_csv(FIGURES / "reduced" / "runs.csv")
 def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
     """Return the sources of the reduced scale as shipped, without records."""
     return Sources(read_plan("reduced"), tmp_path_factory.mktemp("nothing"), ONLY_SHIPPED)
-
-
-def test_the_page_shows_what_was_shipped(sources: Sources) -> None:
-    """Shipped runs are listed with their durations, and every item that uses them says so."""
-    text = html.render(sources)
-    assert re.search(rf"{len(TABLE)} \(\d+ diverged\), shipped with this version", text)
-    for row in TABLE.head(40).itertuples():
-        start = text.index(f'<tr id="{row.run}">')
-        assert f"{row.status}, shipped" in text[start : start + 300]
-        assert f"{row.seconds:.1f} s" in text[start : start + 300]
-    for item in sources.plan.items.values():
-        shown = show(item, sources)
-        if shown["built"] and shown["runs"]:
-            assert shown["facts"]["Runs"].endswith("shipped with this version")
-            assert set(shown["facts"]["Seeds"].split(", ")) <= set(TABLE["seed"].astype(str))
-            assert shown["facts"]["Data"]
-
-
-def test_scales_stand_side_by_side(sources: Sources, tmp_path: Path) -> None:
-    """In a fresh clone, the page of the quick scale, which has no results, also shows the shipped ones."""
-    quick = Sources(Plan("quick"), tmp_path, ONLY_SHIPPED)
-    assert {"quick", "reduced"} <= {one.plan.scale.name for one in quick.beside()}
-    both = {"quick": quick, "reduced": sources}
-    known = set(pd.read_csv(sources.verdicts)["id"])
-    assert {row["id"] for row in html.verdict_rows(both) if "reduced" in row["scales"]} == known
-    shown = html.columns_of(quick.plan.item("acid_figure_1"), both, quick)
-    assert "reduced" in [column["scale"] for column in shown["columns"]]
 
 
 def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
@@ -111,7 +82,7 @@ def test_an_item_in_partial_is_shown_until_the_user_builds_it(tmp_path):
 
 def test_a_gallery_links_to_our_figure_of_the_papers_scale_if_it_lacks_its_own(tmp_path):
     made = fake_sources(tmp_path)
-    assert "(not run)|figure|`acid_narrow_ring`" in gallery.render_gallery(made, "..")
+    assert "(not run)|`acid_narrow_ring`" in gallery.render_gallery(made, "..")
     picture = made.figures / "partial" / "paper" / "acid" / "narrow_ring.png"
     picture.parent.mkdir(parents=True)
     picture.touch()
@@ -124,10 +95,7 @@ def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:
 
 
 def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
-    """If a run has both, its record is used. An item without records uses the table.
-
-    The page says that such a table was built here, because it is not the shipped one.
-    """
+    """If a run has both, its record is used. An item without records uses the table, which is not the shipped one."""
     made = fake_sources(tmp_path)
     runs_table.write(made, made.table_of_runs)
     there = made.plan.item("acid_figure_1")
@@ -138,7 +106,6 @@ def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
     assert len(own.runs.runs) == len(made.frames.runs)
     assert set(own.runs_of(there)["origin"]) == {""}
     assert set(own.runs_of(lost)["origin"]) == {"built here earlier"}
-    assert show(there, own)["facts"]["Runs"] == str(len(there.runs))
-    assert show(lost, own)["facts"]["Runs"] == f"{len(lost.runs)}, built here earlier"
-    assert show(lost, own)["facts"]["Cost"] == show(lost, made)["facts"]["Cost"]
-    assert "completed, built here earlier" in set(html.list_of_runs("forward_gradient", own)["Status"])
+    assert own.time_runs(lost.runs) == made.time_runs(lost.runs) == (30 * len(lost.runs), False)
+    assert own.command(lost.name, lost.runs).endswith("again=true")
+    assert "again" not in own.command(there.name, there.runs)

@@ -13,10 +13,9 @@ from unlocked.planning import shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
 from unlocked.planning.shipped_files import read_packed_ids
-from unlocked.report import _cells, build, gallery, html, runs_table
-from unlocked.report.sources import FIGURES, Sources, show
+from unlocked.report import build, cells, gallery, runs_table
+from unlocked.report.sources import FIGURES, Sources
 from unlocked.store.catalogue import Catalogue
-from unlocked.tracking import reports
 from unlocked.training import runner
 from unlocked.workflow.choice import choose_work
 from unlocked.workflow.setup import read_setup
@@ -72,10 +71,10 @@ def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
         runs_table.write(sources, sources.table_of_runs)
         shutil.rmtree(sources.results)
         sources = replace(sources)
-    baseline, acid = _cells.list_cells(sources, RING)
+    baseline, acid = cells.list_cells(sources, RING)
     assert (baseline["ours"], baseline["runs"], baseline["unfinished"]) == (accuracy, 1, "epoch 1 of 4")
     assert (acid["ours"], acid["runs"], acid["unfinished"]) == (None, 0, "epoch 3 of 4")
-    assert "another seed at epoch 1 of 4" in _cells.format_cells(sources, [baseline, acid], RING)
+    assert "another seed at epoch 1 of 4" in cells.format_cells(sources, [baseline, acid], RING)
     table, context = draw(sources, "acid_table_4")
     assert [row[1] for row in table.rows[-2:]] == [f"{accuracy:.1f}", "epoch 3 of 4"]
     assert "Unfinished, and in no mean or final value: 2 runs" in context.caption
@@ -84,9 +83,6 @@ def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
     ends = {line.get_label().partition("unfinished: ")[2]: max(line.get_xdata()) for line in lines}
     assert ends == {"": 4, "seed 1 at epoch 1 of 4)": 1, "seed 0 at epoch 3 of 4)": 3}
     assert [*sources.gather([*sources.plan.runs], False)[0].runs.index] == [runs[0].id]  # what verdicts read
-    assert "unfinished: epoch 3 of 4" in {*html.list_of_runs("acid", sources)["Status"]}
-    assert sources.mirrored[runs[2].id].summary["status"] == "unfinished"
-    assert f"{runs[2].id}, epoch 3 of 4" in reports.write(sources)[0].read_text()
 
 
 def test_unfinished_runs_come_first_and_cost_what_is_left(sources, runs):
@@ -138,6 +134,6 @@ def test_training_a_cell_leaves_the_shipped_files_alone(results, monkeypatch):
     build.build(drawn, setup.plan, results, setup.figures)
     for figures in (FIGURES, setup.figures):
         sources = Sources(setup.plan, results, figures)
-        assert show(drawn, sources)["downloads"][0][1].is_relative_to(results)
-        assert show(other, sources)["downloads"][0][1].is_relative_to(FIGURES)
+        assert sources.find_stem(drawn).is_relative_to(results)
+        assert sources.find_stem(other).is_relative_to(FIGURES)
         assert (FIGURES / f"{gallery.link_item(drawn, sources, '.')}.md").resolve().is_relative_to(results.resolve())

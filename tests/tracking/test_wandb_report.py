@@ -28,7 +28,6 @@ from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import Item, Plan
 from unlocked.planning.schema import PANELS
-from unlocked.report import _full_size
 from unlocked.report.sources import Sources, show
 from unlocked.store import archive
 from unlocked.store.integrity import folder_of
@@ -94,8 +93,7 @@ def test_one_section_per_item(sources: Sources, specs: dict[str, Spec], paper: s
         elif sections:
             own.append(block)
     titles = [item.title for item in sources.items(paper)]
-    full_size = [_full_size.TITLE] * (paper == "forward_gradient")
-    assert list(sections) == ["Claims", *full_size, "Tables and figures", *titles, "Claims in detail"]
+    assert list(sections) == ["Claims", "Tables and figures", *titles, "Claims in detail"]
     assert [block["type"] for block in sections["Claims"]][:2] == ["markdown-block", "panel-grid"]
     for item in sources.items(paper):
         own = sections[item.title]
@@ -194,22 +192,21 @@ def test_tables_and_verdicts(specs: dict[str, Spec]) -> None:
     ours, theirs = (
         [" ".join(block["content"].split()) for block in blocks(specs[paper], "markdown-block")] for paper in PAPERS
     )
-    assert "**1 of the paper's 1 claims are supported.**" in ours[0]
-    assert "| A1: It helps. | ratio of a to b: 0.36 [0.138, 0.952] | supported |" in ours[0]
-    assert "B1" not in ours[0]
-    assert "| A1 | It helps. |" in ours[-1]
+    assert "|**A7** " in ours[0]
+    assert "**B1**" not in ours[0]
+    assert "|**A1** (ours) " in ours[-1]
     assert any("| two & more | – | 3.5 |" in text for text in ours)
-    assert "| B1: " in theirs[0]
+    assert "|**B1** " in theirs[0]
 
 
 def test_figures_are_pictures_of_the_summary_run(specs: dict[str, Spec]) -> None:
     """Reports show built figures as images of the summary run, even those without runs.
 
-    The claims' effects come first.
+    The overview comes first.
     """
     grids = [grid for grid in blocks(specs["acid"], "panel-grid") if grid not in curves(specs["acid"])]
     keys = [grid["metadata"]["panelBankSectionConfig"]["panels"][0]["config"]["mediaKeys"] for grid in grids]
-    assert keys == [["claims_effects"], ["acid_figure_1"]]
+    assert keys == [["overview"], ["acid_figure_1"]]
     values = [own["value"] for own in grids[0]["metadata"]["runSets"][0]["filters"]["filters"]]
     assert values == [["summary"], ["scale:quick"]]
 
@@ -294,7 +291,7 @@ def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
     done = subprocess.run(line, capture_output=True, text=True, check=True, timeout=60)
     entries = [json.loads(text) for text in done.stdout.splitlines()]
     (history,) = [entry["history"]["item"] for entry in entries if entry["type"] == "history"]
-    assert history["acid_figure_1._type"] == history["full_size._type"] == "image-file"
+    assert history["acid_figure_1._type"] == history["overview._type"] == "image-file"
     assert history["acid_table_4._type"] == history["runs._type"] == "table-file"
     artifacts = [entry["artifact"] for entry in entries if entry["type"] == "artifact"]
     (results,) = [own for own in artifacts if own["type"] == "results"]

@@ -18,7 +18,7 @@ from unlocked.planning import config, shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.record import load_model
 from unlocked.report import runs_table
-from unlocked.report._pending import note_restarts
+from unlocked.report.pending import note_restarts
 from unlocked.report.sources import Sources, read_runs
 from unlocked.store import checkpoints, integrity, record
 from unlocked.training import checkpoint, pause, runner

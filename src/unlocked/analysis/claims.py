@@ -35,6 +35,7 @@ NOT_RUN = "not run"
 NO_DIFFERENCE = "no difference"  # the effect lies within the margin around the threshold
 FEW_SEEDS = "too few seeds"  # for a verdict, although the scale gives other claims enough
 PIPELINE_CHECK = "pipeline check"  # the whole scale has too few; only shows that the statistic can be computed
+NO_SUCH_RUNS = "this scale does not train the runs that the part compares"
 LATER: dict[str, Any] = {  # columns that older tables lack, with the value of an empty cell
     "caveat": "",
     "printed_effect": math.nan,
@@ -142,7 +143,7 @@ def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) 
         if more_seeds:
             first = ~evidence.frames.column("seed").isin(more_seeds)
             return effect_of(part, Evidence(evidence.frames.where(first)))
-        return Effect(note=str(problem)), NOT_RUN
+        return Effect(note=str(problem) if isinstance(problem, NotRun) else NO_SUCH_RUNS), NOT_RUN
     except Undefined as problem:
         return Effect(note=str(problem)), INCONCLUSIVE
 
@@ -290,12 +291,6 @@ def _format_printed(part: Mapping[str, Any]) -> str:
 def format_printed_verdict(part: Mapping[str, Any]) -> str:
     """Return the verdict on a part by the paper's own numbers, with the effect; empty if it prints nothing on it."""
     return ": ".join(filter(None, (part["printed_verdict"], part["printed"])))
-
-
-def deciding_in_the_paper(parts: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return the first part that has the same verdict by the paper's numbers as its claim; limits are ignored."""
-    must_hold = [part for part in parts if not part["limit"]]
-    return next((part for part in must_hold if part["printed_verdict"] == part["claim_printed_verdict"]), must_hold[0])
 
 
 def caveats(parts: list[dict[str, Any]]) -> list[dict[str, Any]]:

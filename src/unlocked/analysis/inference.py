@@ -51,7 +51,7 @@ class Effect:
             return float(above == (threshold > 0))
         if self.freedom:
             statistic = (self.tested(self.value) - self.tested(threshold)) / self.error
-            return float(scipy.stats.t.sf(statistic if above else -statistic, self.freedom))
+            return float(scipy.special.stdtr(self.freedom, -statistic if above else statistic))
         if not self.signs:
             return 1.0
         there = sum(x > threshold if above else x < threshold for x in self.seeds)  # NaN is on neither side
@@ -87,8 +87,9 @@ def summarise(values: Sequence[float], log: bool, signs: bool = False) -> Effect
     if count == 1 or np.ptp(xs) == 0:
         note = "one seed gives no interval" if count == 1 else f"no interval: all {count} seeds give one value"
         return Effect(back(center), n=count, note=note, log=log, seeds=tuple(values))
-    error = float(scipy.stats.sem(xs))
-    low, high = (back(end) for end in scipy.stats.t.interval(CONFIDENCE, count - 1, loc=center, scale=error))
+    error = float(np.std(xs, ddof=1)) / math.sqrt(count)
+    reach = error * float(scipy.special.stdtrit(count - 1, 1 - LEVEL))  # scipy.stats takes a second to import
+    low, high = back(center - reach), back(center + reach)
     return Effect(back(center), low, high, count, log=log, error=error, freedom=count - 1, seeds=tuple(values))
 
 

@@ -75,6 +75,12 @@ def correlate_ranks(cells: pd.DataFrame) -> float:
     return float(ranks["score"].corr(ranks["published"]))
 
 
+def rate_agreement(cells: pd.DataFrame) -> tuple[float, float, int]:
+    """Return the rank correlation, the clear orderings that `ours` has right (a tie counts half), and all of them."""
+    leads = [lead for _, lead in list_orderings(cells)]
+    return correlate_ranks(cells), sum((lead > 0) + (lead == 0) / 2 for lead in leads), len(leads)
+
+
 def _scored(cells: pd.DataFrame) -> pd.DataFrame:
     """Return the cells that count, with our value as `score`. A cell whose runs all diverged has the worst."""
     known = cells[cells.get("counted", cells["runs"] + cells["diverged"] > 0)]

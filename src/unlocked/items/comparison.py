@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 import pandas as pd
 
-from unlocked.items._copies import mark_copies, name_copies
 from unlocked.items.context import Context
+from unlocked.items.copies import mark_copies, name_copies
 from unlocked.items.table import NONE, OURS, PUBLISHED, Row, Table, mean_deviation
 
 NOT_RUN = "not run"

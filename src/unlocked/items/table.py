@@ -109,6 +109,15 @@ class Table:
             for row in self.rows
         ]
 
+    def stack_published(self) -> dict[str, list[int]]:
+        """Return the headers of the paper's layout, each with the places of its columns: ours and the published one."""
+        stacks: dict[str, list[int]] = {}
+        for place, name in enumerate(self.columns):
+            stem = name.removesuffix(OURS).removesuffix(PUBLISHED)
+            is_paired = {stem + OURS, stem + PUBLISHED} <= {*self.columns}
+            stacks.setdefault(stem if is_paired else name, []).append(place)
+        return stacks
+
     def narrow(self) -> Table:
         """Return the table, transposed if it has many columns and fewer rows, so that it fits a page.
 

@@ -11,15 +11,15 @@ from pathlib import Path
 
 from unlocked._utils.units import plural
 from unlocked.items import output
-from unlocked.items._copies import note_copies
 from unlocked.items.context import Context, note_of_copies, note_of_rate
+from unlocked.items.copies import note_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import Item, Plan
-from unlocked.report._additions import add_methods
-from unlocked.report._pending import MissingRuns, note_restarts, note_unfinished
+from unlocked.report.additions import add_methods
+from unlocked.report.pending import MissingRuns, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.settings import flatten
 from unlocked.store.catalogue import can_draw
@@ -51,6 +51,8 @@ def gather_context(item: Item, sources: Sources) -> Context:
     shown = item.showing({*frames.runs.index, *unfinished}) if item.experiments else item
     known = context(shown, plan, frames)
     notes = note_copies(frames.runs, others) + note_restarts(frames.runs) + note_unfinished(unfinished)
+    if unfinished and item.config.over_time:
+        notes += " Each is a thin line of its own, without a band."
     caption = known.caption + notes
     return replace(known, caption=caption, unfinished=unfinished, planned=len(shown.runs or item.possible_runs))
 

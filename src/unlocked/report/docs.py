@@ -1,63 +1,68 @@
-"""Keeps what README and manual quote of the shipped results up to date: marked passages, the gallery, pictures.
+"""Keeps what README and manual quote of the shipped results up to date: marked passages, the gallery, the picture.
 
-A passage stands between `<!-- name words -->` and `<!-- end name -->`, and is written by the function `name` of
-`docs_blocks.WRITERS`. `unlocked docs` lists what is out of date, `unlocked docs --write` updates it.
+A passage stands between `<!-- name words -->` and `<!-- end name -->`, and is written by the macro `name` of
+`workflow/report/passages.md.j2`. `unlocked docs` lists what is out of date, `unlocked docs --write` updates it.
 """
 
 from __future__ import annotations
 
-import functools
 import hashlib
+import io
 import os
 import re
-from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
+import jinja2
 import pandas as pd
 from PIL import Image
 
 from unlocked._utils import paths
 from unlocked.errors import DataError
-from unlocked.items.output import Canvas, draw_picture, write_text
-from unlocked.papers.forward_gradient.items._first_steps import draw_first_steps, list_points
-from unlocked.planning.plan import Plan
-from unlocked.planning.shipped_files import PARTIAL, TABLE
-from unlocked.report import _check, _full_size, gallery
-from unlocked.report.docs_blocks import DATA, WRITERS, Scales
+from unlocked.items.agreement import rate_agreement
+from unlocked.items.output import draw_picture, write_text
+from unlocked.planning.shipped_files import PARTIAL, TABLE, read_packed_ids
+from unlocked.report import costs, gallery, overview
+from unlocked.report.check_report import measure_shipped
+from unlocked.report.evidence import SHIPPED_SCALES, EvidenceTable, gather_evidence, plan_scale
 from unlocked.report.sources import FIGURES, SUMS, Sources
-from unlocked.store.record import to_frames
+from unlocked.report.templates import DISTANCES, render_passage
 
-PICTURE = paths.ROOT / "docs" / "overview.png"
 PASSAGE = re.compile(r"^<!-- (?!end )(\w+)(.*?) -->\n(?s:.*?)^<!-- end \1 -->", re.MULTILINE)
 _MARKER = re.compile(r"^<!-- (?!end )\w+.* -->$", re.MULTILINE)
 _POINTS = "Points"  # field of the picture's metadata with a checksum of what it shows
 
 
-@functools.cache
-def _plan_scale(scale: str) -> Plan:
-    return Plan(scale)
+def gather_shipped(sources: Sources) -> EvidenceTable:
+    """Return the evidence of the shipped runs alone, from the figures of `sources` where it has them."""
+    folders = {name: sources.figures if sources.found(name).is_dir() else FIGURES for name in SHIPPED_SCALES}
+    folders["paper"] = PARTIAL  # its usual folder is the user's
+    plans = {name: plan_scale(name, reuse="same_config") for name in SHIPPED_SCALES}  # whatever code was edited
+    return gather_evidence([Sources(plans[name], Path(os.devnull), folders[name]) for name in SHIPPED_SCALES])
 
 
-def read_shipped(sources: Sources) -> Scales:
-    """Return the shipped scales without local run records, from the figures of `sources` where it has them."""
-    scales = {}
-    for name in DATA:
-        plan = sources.plan if sources.plan.scale.name == name else _plan_scale(name)
-        scales[name] = Sources(plan, Path(os.devnull), sources.figures if sources.found(name).is_dir() else FIGURES)
-    return scales
+def guess_ranks(paper: str, cells: pd.DataFrame) -> tuple[str, pd.Series]:
+    """Return a rule that ranks a paper's cells without training, in words and as a score for each."""
+    if paper == "acid":
+        return "fewer workers are better", -cells["workers"]
+    return "backpropagation > local > NTK and random", cells["guess"].map({"global": 2, "local": 1}).fillna(0)
 
 
-def fill_passages(text: str, scales: Scales) -> str:
-    """Return a page with all its marked passages written again. Raises `DataError` for an unknown or open marker."""
+def list_with_histories(sources: Sources, paper: str) -> list[str]:
+    """Return the ids of a paper's items for which the histories of all runs are shipped."""
+    packed = set().union(*map(read_packed_ids, sources.catalogue.list_packs()))
+    return [item.id for item in sources.items(paper) if item.runs and packed.issuperset(item.runs)]
+
+
+def fill_passages(text: str, **context: Any) -> str:
+    """Return a page with all its marked passages written again. Raises `DataError` for a wrong or open marker."""
 
     def fill(passage: re.Match[str]) -> str:
         name, words = passage.groups()
-        if name not in WRITERS:
-            raise DataError(f"<!-- {name}{words} --> is no marker: use one of {', '.join(WRITERS)}")
         try:
-            return f"<!-- {name}{words} -->\n\n{WRITERS[name](scales, *words.split())}\n\n<!-- end {name} -->"
-        except (KeyError, FileNotFoundError) as error:
-            raise DataError(f"the shipped results lack what <!-- {name}{words} --> quotes: {error}") from None
+            return f"<!-- {name}{words} -->\n\n{render_passage(name, *words.split(), **context)}\n\n<!-- end {name} -->"
+        except (AttributeError, FileNotFoundError, jinja2.UndefinedError) as error:
+            raise DataError(f"<!-- {name}{words} --> is no passage of the shipped results: {error}") from None
 
     filled, count = PASSAGE.subn(fill, text)
     if count != len(markers := _MARKER.findall(text)):
@@ -65,47 +70,49 @@ def fill_passages(text: str, scales: Scales) -> str:
     return filled
 
 
-def list_checksums(scales: Scales) -> str:
+def _list_checksums(scales: dict[str, Sources]) -> str:
     """Return the checksums by which reports recognise shipped runs and verdicts, in the format of `sha256sum`."""
     files = {}
-    for scale, sources in scales.items():
+    for scale in ("photographs", "reduced"):
         for name in (f"{scale}/claims/verdicts.csv", f"{scale}/{TABLE}"):
-            if not (path := sources.found(name)).is_file():
+            if not (path := scales[scale].found(name)).is_file():
                 raise DataError(f"{path} is not there: README and docs are made from scales that are built")
             files[name] = path
-    files |= {path.relative_to(PARTIAL.parent).as_posix(): path for path in sorted(PARTIAL.glob(f"*/{TABLE}"))}
+    files[f"{PARTIAL.name}/paper/{TABLE}"] = PARTIAL / "paper" / TABLE
     return "".join(f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {name}\n" for name, path in files.items())
 
 
-def render_pages(sources: Sources) -> dict[Path, str]:
-    """Return the up-to-date text of the checksums, the gallery, and every page with marked passages."""
-    scales = read_shipped(sources)
-    texts = {SUMS: list_checksums(scales), gallery.MANUAL: gallery.render_gallery(scales[gallery.MANUAL_SCALE])}
+def _render_changed(evidence: EvidenceTable) -> dict[Path, str]:
+    """Return the new text of each file that is out of date."""
+    scales = {sources.plan.scale.name: sources for sources in evidence.scales}
+    distances = measure_shipped().to_csv(index=False, float_format="%.5g", lineterminator="\n")
+    texts = {
+        SUMS: _list_checksums(scales),
+        DISTANCES: distances,
+        gallery.MANUAL: gallery.render_gallery(scales[gallery.MANUAL_SCALE]),
+    }
+    context: dict[str, Any] = {"evidence": evidence, "scales": scales, "distances": pd.read_csv(io.StringIO(distances))}
+    context |= {"cost_by_kind": costs.by_kind, "rate_agreement": rate_agreement}
+    context |= {"guess_ranks": guess_ranks, "list_with_histories": list_with_histories}
     for path in (paths.ROOT / "README.md", *sorted((paths.ROOT / "docs").glob("*.md"))):
-        if _MARKER.search(text := read_page(path)):
-            texts[path] = fill_passages(text, scales)
-    return texts
+        if _MARKER.search(text := _read_text(path)):
+            texts[path] = fill_passages(text, **context)
+    return {path: text for path, text in texts.items() if _read_text(path) != text}
 
 
-def read_page(path: Path) -> str:
-    """Return the present text of a page, or an empty string if the file does not exist."""
+def _read_text(path: Path) -> str:
     path = paths.current_path(path)
     return path.read_text(encoding="utf-8") if path.is_file() else ""
 
 
-def _list_stale_pictures() -> Iterator[tuple[Path, Callable[[], Canvas], str]]:
-    """Yield the pictures that are out of date, each with a function that draws it and a checksum of its points."""
-    points = list_points(to_frames(_check.load_shipped()).select(model__name="resnet18_8", auxiliary=["cnn", None]))
-    pictures: list[tuple[Path, Callable[[pd.DataFrame], Canvas], pd.DataFrame]] = [(PICTURE, draw_first_steps, points)]
-    if full := _full_size.load_full_size():
-        pictures.append((_full_size.PICTURE, full.draw, full.list_points()))
-    for path, draw, points in pictures:
-        if not _is_drawn(path, checksum := hashlib.sha256(points.to_csv().encode()).hexdigest()):
-            yield path, functools.partial(draw, points), checksum
+def _list_points(evidence: EvidenceTable) -> tuple[list[pd.DataFrame], str]:
+    """Return what the picture shows, and a checksum of it."""
+    points = [overview.list_ring_points(evidence.scales[0]), overview.list_training_points(evidence.trainings)]
+    return points, hashlib.sha256("".join(table.to_csv() for table in points).encode()).hexdigest()
 
 
-def _is_drawn(path: Path, checksum: str) -> bool:
-    if not (path := paths.current_path(path)).is_file():
+def _is_drawn(checksum: str) -> bool:
+    if not (path := paths.current_path(overview.PICTURE)).is_file():
         return False
     with Image.open(path) as image:
         return bool(image.info.get(_POINTS) == checksum)
@@ -113,16 +120,19 @@ def _is_drawn(path: Path, checksum: str) -> bool:
 
 def list_stale(sources: Sources) -> list[Path]:
     """Return the files that do not match the shipped results."""
-    stale = [path for path, text in render_pages(sources).items() if read_page(path) != text]
-    return [*stale, *(path for path, _, _ in _list_stale_pictures())]
+    evidence = gather_shipped(sources)
+    _, checksum = _list_points(evidence)
+    return [*_render_changed(evidence), *([] if _is_drawn(checksum) else [overview.PICTURE])]
 
 
 def update_files(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
-    written = []
-    for path, draw, checksum in _list_stale_pictures():
-        written.append(paths.writable_path(path))
-        written[-1].parent.mkdir(parents=True, exist_ok=True)
-        draw_picture(draw(), "png", {_POINTS: checksum}, written[-1])
-    texts = {path: text for path, text in render_pages(sources).items() if read_page(path) != text}
-    return written + [write_text(paths.writable_path(path), text) for path, text in texts.items()]
+    evidence = gather_shipped(sources)
+    written = [write_text(paths.writable_path(path), text) for path, text in _render_changed(evidence).items()]
+    points, checksum = _list_points(evidence)
+    if not _is_drawn(checksum):
+        picture = paths.writable_path(overview.PICTURE)
+        picture.parent.mkdir(parents=True, exist_ok=True)
+        draw_picture(overview.draw_overview(*points), "png", {_POINTS: checksum}, picture)
+        written.append(picture)
+    return written

@@ -24,7 +24,7 @@ from unlocked.items.table import Table
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.shipped_files import TABLE, find_file
 from unlocked.report import build as builds
-from unlocked.report._pending import MissingRuns
+from unlocked.report.pending import MissingRuns
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store.catalogue import was_shipped
 from unlocked.store.record import Record, to_frames

@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pandas as pd
 
@@ -23,13 +23,11 @@ from unlocked._utils import csv_reader, paths
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
 from unlocked.errors import DataError, named
-from unlocked.items._copies import find_other_copies, name_copies
-from unlocked.items.context import facts
+from unlocked.items.copies import find_other_copies, name_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
 from unlocked.planning import shipped_files
-from unlocked.planning.config import SCALES, scale_names
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import flatten
@@ -37,8 +35,6 @@ from unlocked.store import archive, migrations, record
 from unlocked.store.catalogue import Catalogue
 from unlocked.vision.data import DATASETS
 
-DOWNLOADS = {"csv": "CSV", "pdf": "PDF", "tex": "LaTeX"}
-LARGEST_DOWNLOAD = 300_000  # bytes; larger files are not embedded in the page
 SHIPPED = "shipped with this version"
 EARLIER = "built here earlier"
 FIGURES = paths.FIGURES
@@ -94,6 +90,12 @@ RENAMED = {
     "data": "data.name",
     "data_sha256": "data_checksum",
 }  # names of these columns in `Frames`
+_LOOKED_UP = ["test_accuracy", "diverged", "wall_seconds", "data_checksum", "data_copies"]
+
+
+class Duration(NamedTuple):
+    seconds: float
+    is_estimate: bool
 
 
 def read_runs(path: Path) -> pd.DataFrame:
@@ -284,17 +286,6 @@ class Sources:
         known = {name: flatten(run.identity()) for name in names if (run := self.plan.possible_runs.get(name))}
         return pd.DataFrame.from_dict(known, orient="index")
 
-    def beside(self) -> list[Sources]:
-        """Return the sources of this scale, then those of all other scales with results in the folder of figures."""
-        own = self.plan.scale.name
-        return [
-            self
-            if name == own
-            else Sources(Plan(name, runtime=self.plan.runtime | {"compare": ""}), self.results, self.figures)
-            for name in dict.fromkeys((own, *SCALES, *scale_names()))
-            if name == own or self.found(name).is_dir()
-        ]
-
     def items(self, paper: str) -> list[Item]:
         """Return the items of a paper, or those of `claims`, in the order of their settings file."""
         return [item for item in self.plan.items.values() if item.paper == paper]
@@ -351,47 +342,56 @@ class Sources:
         """Read the CSV file of an item; `name` is its path in the scale's folder."""
         return pd.read_csv(self.found(f"{self.plan.scale.name}/{name}"))
 
-    def command(self, target: str) -> str:
-        """Return the command line that builds a target with this scale, its changed settings and the device."""
-        words = [*paths.PROGRAM.split(), target, "--config", f"scale={self.plan.scale.name}"]
-        words += [f"set={' '.join(self.plan.overrides)}"] * bool(self.plan.overrides)
-        words += [f"{key}={self.plan.runtime[key]}" for key in ("plugins", "compare") if key in self.plan.runtime]
-        device = self.plan.runtime.get("device", "cpu")
-        return shlex.join(words + [f"device={device}"] * (device != "cpu"))
+    def find_stem(self, item: Item) -> Path:
+        """Return the path without suffix at which an item's files are, or would be."""
+        return self.found(item.stem(Path(), self.plan.scale.name).with_suffix(".csv")).with_suffix("")
+
+    def read_built(self, item: Item) -> dict[str, Any] | None:
+        """Return an item's title, caption, facts, and its picture or table; None if it has not been built."""
+        stem = self.find_stem(item)
+        if not all(stem.with_suffix(f".{suffix}").is_file() for suffix in item.suffixes if suffix != "json"):
+            return None
+        return {"picture": None, "table": None} | _read_description(stem, item.config.kind)
+
+    @cached_property
+    def rows(self) -> dict[str, dict[str, Any]]:
+        """The finished runs as plain values by id, which are quick to look up."""
+        return self.runs.runs.filter(_LOOKED_UP).to_dict("index")
+
+    def has_packed(self, names: Iterable[str]) -> bool:
+        """Return whether any of the runs is finished but has no record here, so that only `again=true` trains it."""
+        return any(name in self.rows and name not in self.catalogue.recorded for name in names)
+
+    def time_runs(self, names: Collection[str]) -> Duration:
+        """Return how long some runs take one after the other: as measured where they are finished, else estimated."""
+        finished = {name: self.rows[name]["wall_seconds"] for name in names if name in self.rows}
+        measured = {name: seconds for name, seconds in finished.items() if seconds > 0}
+        estimated = [self.catalogue.estimate_seconds(name) for name in names if name not in measured]
+        return Duration(sum(measured.values()) + sum(estimated), bool(estimated))
+
+    def command(self, target: str, runs: Iterable[str] = (), program: str = "") -> str:
+        """Return the command that builds a target with this scale's settings. It also trains shipped ones of `runs`."""
+        plan = self.plan
+        words = [*(program or paths.PROGRAM).split(), target, "--config", f"scale={plan.scale.name}"]
+        if plan.overrides:
+            words.append(f"set={' '.join(plan.overrides)}")
+        words += [f"{key}={plan.runtime[key]}" for key in ("plugins", "compare") if key in plan.runtime]
+        if (device := plan.runtime.get("device", "cpu")) != "cpu":
+            words.append(f"device={device}")
+        if self.has_packed(runs):
+            words.append("again=true")
+        return shlex.join(words)
 
 
 def show(item: Item, sources: Sources) -> dict[str, Any]:
-    """Return what reports show of an item. Both `picture` and `table` are None if the item has not been built."""
-    runs = sources.runs_of(item)
-    scale = sources.plan.scale.name
-    stem = sources.found(item.stem(Path(), scale).with_suffix(".json")).with_suffix("")
-    origin = origin_of(runs)
-    shown = {
-        "name": item.name,
-        "kind": item.config.kind,
-        "scale": scale,
-        "command": sources.command(item.name),
-        "title": item.title,
-        "caption": sources.plan.caption(item),
-        "runs": list(runs.index),
-        "facts": facts(runs, scale, len(item.runs), origin),
-        "picture": None,
-        "table": None,
-        "downloads": [],
-        "built": all(stem.with_suffix(f".{suffix}").is_file() for suffix in item.suffixes if suffix != "json"),
-    }
-    if shown["built"]:
-        shown |= as_built(stem, item.config.kind) | ({"facts": shown["facts"]} if origin else {})
-        files = [(label, stem.with_suffix(f".{kind}")) for kind, label in DOWNLOADS.items()]
-        shown["downloads"] = [own for own in files if own[1].is_file() and own[1].stat().st_size <= LARGEST_DOWNLOAD]
-    return shown
+    """Return an item's texts and command, and its picture or table. Both are None if it has not been built."""
+    built = sources.read_built(item)
+    planned = {"title": item.title, "caption": sources.plan.caption(item), "picture": None, "table": None}
+    return {"name": item.name, "command": sources.command(item.name), "built": bool(built), **(built or planned)}
 
 
-def as_built(stem: Path, kind: str) -> dict[str, Any]:
-    """Return an item's title, caption, facts, and its picture or table, from its JSON file.
-
-    Pictures are PNG files, because the text in an SVG needs fonts that readers may not have.
-    """
+def _read_description(stem: Path, kind: str) -> dict[str, Any]:
+    """Read an item's JSON file. Pictures are PNG files, because an SVG needs fonts that readers may not have."""
     path = stem.with_suffix(".json")
     try:
         if not path.is_file():
@@ -403,8 +403,3 @@ def as_built(stem: Path, kind: str) -> dict[str, Any]:
         return shown | {"picture": {"path": stem.with_suffix(".png"), **about["picture"]}}
     except (ValueError, KeyError, TypeError) as error:
         raise DataError(f"{path}: cannot be read ({named(error)}); delete it and build the item again") from None
-
-
-def origin_of(runs: pd.DataFrame) -> str:
-    """Return where runs come from if none of them is recorded here, otherwise an empty string."""
-    return runs["origin"].iloc[0] if len(runs) and runs["origin"].all() else ""

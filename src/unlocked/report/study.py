@@ -20,8 +20,8 @@ from unlocked._utils import paths
 from unlocked._utils.units import join_words
 from unlocked.analysis.inference import Effect, summarise
 from unlocked.items import latex, output, style
-from unlocked.items._copies import note_copies
 from unlocked.items.context import note_of_copies
+from unlocked.items.copies import note_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS

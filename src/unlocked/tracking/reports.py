@@ -15,21 +15,18 @@ from types import ModuleType
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-import pandas as pd
-
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
-from unlocked.analysis import claims
-from unlocked.analysis.printed import SUPPORTED
 from unlocked.errors import DataError, SettingError
-from unlocked.items._copies import note_copies
+from unlocked.items.copies import note_copies
 from unlocked.items.output import write_text
-from unlocked.items.table import Table
 from unlocked.papers import PAPERS
-from unlocked.planning.plan import CLAIMS, Item
+from unlocked.planning.plan import Item
 from unlocked.planning.shipped_files import UNFINISHED
-from unlocked.report import _full_size
+from unlocked.report import overview
+from unlocked.report.evidence import gather_evidence, list_scales
 from unlocked.report.sources import Sources, show
+from unlocked.report.templates import render_passage
 from unlocked.store.record import Record
 from unlocked.tracking import logger, summary_run, sync
 
@@ -190,53 +187,30 @@ def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     if runs_of(item, sources) and (grid := curves(item, sources, to)).panels:
         blocks += [grid, *map(reports.P, caveats(item, sources))]
     blocks += _show_unfinished(item, sources, to)
-    return [*blocks, reports.MarkdownBlock(text=f"Rebuild: `{shown['command']}`")]
-
-
-def finding(judged: pd.DataFrame) -> str:
-    """Return how many of a paper's claims are supported, and a table with the part that decided each claim."""
-    rows = [
-        (f"{part['id']}: {claims.statement(part)}", f"{part['statistic']}: {part['interval']}", part["claim_verdict"])
-        for part in map(claims.deciding_part, claims.by_claim(judged))
-    ]
-    theirs = judged[judged["kind"] == "published"].drop_duplicates("id")["claim_verdict"]
-    table = Table.of_texts(pd.DataFrame(rows, columns=["claim", "measured [95 % interval]", "verdict"]))
-    count = f"{(theirs == SUPPORTED).sum()} of the paper's {len(theirs)} claims"
-    return f"**{count} are supported.**\n\n{table.markdown()}"
-
-
-def _show_full_size(paper: str, sources: Sources, to: dict[str, str]) -> list[Any]:
-    """Return a section on the shipped run at the paper's own setting, whatever the scale is."""
-    if paper != _full_size.PAPER or not (full := _full_size.load_full_size()):
-        return []
-    reports = library()
-    return [reports.H1(_full_size.TITLE), reports.P(full.describe()), pictures([_full_size.PICTURE.stem], sources, to)]
+    return [*blocks, reports.MarkdownBlock(text=f"Train what is missing, and draw: `{shown['command']}`")]
 
 
 def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
     """Return the reports, keyed by paper. Without a destination, this needs no server."""
     reports = library()
     scale = sources.plan.scale
-    made = {}
-    judged = claims.read(sources.verdicts)
-    effects = [item.name for item in sources.items(CLAIMS) if show(item, sources)["picture"]]
+    evidence = gather_evidence(list_scales(sources))
+    by_paper = {}
     for key, paper in PAPERS.items():
-        own = judged[judged["paper"] == key]
         blocks = [
             reports.H1("Claims"),
-            reports.MarkdownBlock(text=f"Not built: `{sources.command(CLAIMS)}`" if own.empty else finding(own)),
-            *([pictures(effects, sources, to)] if effects else []),
-            *_show_full_size(key, sources, to),
+            reports.MarkdownBlock(text=render_passage("wandb_opening", key, evidence=evidence)),
+            pictures([overview.PICTURE.stem], sources, to),
             reports.TableOfContents(),
             reports.H1("Tables and figures"),
             *(block for item in sources.items(key) for block in section(item, sources, to)),
             reports.H1("Claims in detail"),
-            *([] if own.empty else [reports.MarkdownBlock(text=claims.as_table(own).markdown())]),
+            reports.MarkdownBlock(text=render_passage("wandb_details", key, evidence=evidence)),
         ]
         title = f"{paper.short}, reproduced at the {scale.name} scale"
         about = f"{paper.title} ({paper.venue}). {scale.about_paper(key)}"
-        made[key] = reports.Report(**to, title=title, description=about, blocks=blocks, width="fixed")
-    return made
+        by_paper[key] = reports.Report(**to, title=title, description=about, blocks=blocks, width="fixed")
+    return by_paper
 
 
 def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[str], to: dict[str, str]) -> Any:

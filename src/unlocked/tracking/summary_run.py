@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
+from unlocked._utils import paths
 from unlocked.analysis import claims
 from unlocked.planning import shipped_files
-from unlocked.report import _full_size
+from unlocked.report import overview
 from unlocked.report.sources import METRICS, Sources, show
 from unlocked.tracking import sync
 from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag, list_ids
@@ -48,8 +49,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     )
     shown = [show(item, sources) for item in sources.plan.items.values()]
     logged = {own["name"]: media(own) for own in shown if own["built"]} | {"runs": runs(sources)}
-    if full := _full_size.load_full_size():
-        logged[_full_size.PICTURE.stem] = wandb.Image(str(_full_size.PICTURE), caption=full.describe())
+    logged[overview.PICTURE.stem] = wandb.Image(str(paths.current_path(overview.PICTURE)), caption=overview.CAPTION)
     run.log(logged)
     take = run.use_artifact if mode == "online" else run.log_artifact  # offline runs cannot have input artifacts
     for data in data_sets(sources):

@@ -23,7 +23,7 @@ from unlocked.forward_gradient import measures
 from unlocked.papers import base
 from unlocked.papers.base import Measurement
 from unlocked.papers.forward_gradient import network
-from unlocked.papers.forward_gradient._recent import Recent
+from unlocked.papers.forward_gradient.recent_metrics import Recent
 from unlocked.papers.forward_gradient.settings import Trained
 from unlocked.vision.data.splits import Dataset
 from unlocked.vision.module_state import capture_state, copy_module, restore_state_

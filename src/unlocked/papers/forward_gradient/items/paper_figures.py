@@ -17,9 +17,10 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.table import Row
-from unlocked.papers.forward_gradient import _curves, plotted
-from unlocked.papers.forward_gradient.items import _overlay
-from unlocked.papers.forward_gradient.items.tables import SPACES, by_method
+from unlocked.papers.forward_gradient import plotted, published_curves
+from unlocked.papers.forward_gradient.items import overlay
+from unlocked.papers.forward_gradient.items.names import SPACES
+from unlocked.papers.forward_gradient.items.tables import by_method
 from unlocked.vision.networks import NETWORKS
 
 METHOD = ["target", "guess", "space"]
@@ -32,16 +33,16 @@ def _has_papers_size(context: Context) -> bool:
 
 
 def _select_published(context: Context) -> pd.DataFrame:
-    points = _curves.read_published()
+    points = published_curves.read_published()
     return points[points["item"] == context.name.removeprefix("forward_gradient_")]
 
 
 def _add_legend(figure: Canvas, is_overlaid: bool, columns: int) -> None:
-    keys = {"training": _overlay.LINE, "test": _overlay.TEST}
+    keys = {"training": overlay.LINE, "test": overlay.TEST}
     if is_overlaid:
-        published = _overlay.POINTS | _overlay.UNDER
-        keys |= {"published": published, "published test": _overlay.TEST | published | {"marker": "s"}}
-    _overlay.add_legend(figure, keys, columns)
+        published = overlay.POINTS | overlay.UNDER
+        keys |= {"published": published, "published test": overlay.TEST | published | {"marker": "s"}}
+    overlay.add_legend(figure, keys, columns)
 
 
 def _draw_losses(numbers: pd.DataFrame, context: Context, along: str, label: str, **marks: Any) -> Canvas:
@@ -60,18 +61,19 @@ def _draw_losses(numbers: pd.DataFrame, context: Context, along: str, label: str
     axes[1].sharey(axes[0])
     for ax, space in zip(axes, ("activity", "weight"), strict=False):
         ours = numbers[numbers["space"].isna() | (numbers["space"] == space)]
-        theirs = published[published["space"].isna() | (published["space"] == space) | (published["assumed"] != "")]
+        is_open = published["space"].isna() | published["assumed"].str.contains("space")
+        theirs = published[is_open | (published["space"] == space)]
         if is_overlaid and space == "activity":
-            _overlay.draw_ours(axes[2], ours, list(LOSSES), along, METHOD, look)
+            overlay.draw_ours(axes[2], ours, list(LOSSES), along, METHOD, look)
         if is_start:
-            ours, theirs = _overlay.select_start(numbers, ours, theirs)
+            ours, theirs = overlay.select_start(numbers, ours, theirs)
         x = "step" if is_start else along
-        _overlay.draw_ours(ax, ours, list(LOSSES), x, METHOD, look)
+        overlay.draw_ours(ax, ours, list(LOSSES), x, METHOD, look)
         if is_overlaid:
-            _overlay.draw_published(ax, theirs, x, METHOD, look, is_under=True)
-        _overlay.label_axis(ax, x)
-    _overlay.draw_published(axes[2], published, along, METHOD, look, is_under=is_overlaid)
-    _overlay.label_axis(axes[2], along)
+            overlay.draw_published(ax, theirs, x, METHOD, look, is_under=True)
+        overlay.label_axis(ax, x)
+    overlay.draw_published(axes[2], published, along, METHOD, look, is_under=is_overlaid)
+    overlay.label_axis(axes[2], along)
     for ax in axes[2:] if is_start else axes:
         ax.set_ylim(bottom=0)
     axes[0].set_ylabel(label)
@@ -103,7 +105,7 @@ def losses_by_block(numbers: pd.DataFrame, context: Context) -> Canvas:
 
 
 def _losses(context: Context) -> pd.DataFrame:
-    frames = _curves.smooth_frames(context.frames) if _has_papers_size(context) else context.frames
+    frames = published_curves.smooth_frames(context.frames) if _has_papers_size(context) else context.frames
     return by_method(frames).curves(list(LOSSES), METHOD)
 
 
@@ -118,7 +120,7 @@ def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
     frames = context.frames
     history = context.frames.history
     if _has_papers_size(context):
-        history = _curves.smooth_frames(frames).history
+        history = published_curves.smooth_frames(frames).history
     elif frames.values("space") == ["weight"]:  # the mean over a block's tensors replaces the cosine of all joined
         tensors = history[history["metric"].str.startswith("cosine/")]
         means = tensors.groupby(["run", "step", "epoch", "index"], as_index=False)["value"].mean()
@@ -148,19 +150,19 @@ def local_guesses(numbers: pd.DataFrame, context: Context) -> Canvas:
         for row, metrics in enumerate((["block_train_loss", "block_test_loss"], ["cosine"])):
             ours = numbers[(numbers["block"] == block) | numbers["block"].isna()]
             theirs = published[(published["block"] == block) & published["metric"].isin(metrics)]
-            _overlay.draw_published(column[row + 2], theirs, "epoch", ["auxiliary"], look, is_under=is_overlaid)
+            overlay.draw_published(column[row + 2], theirs, "epoch", ["auxiliary"], look, is_under=is_overlaid)
             if is_overlaid:
-                _overlay.draw_ours(column[row + 2], ours, metrics, "epoch", ["auxiliary"], look)
-                ours, theirs = _overlay.select_start(numbers, ours, theirs)
-                _overlay.draw_published(column[row], theirs, along, ["auxiliary"], look, is_under=True)
-            _overlay.draw_ours(column[row], ours, metrics, along, ["auxiliary"], look)
+                overlay.draw_ours(column[row + 2], ours, metrics, "epoch", ["auxiliary"], look)
+                ours, theirs = overlay.select_start(numbers, ours, theirs)
+                overlay.draw_published(column[row], theirs, along, ["auxiliary"], look, is_under=True)
+            overlay.draw_ours(column[row], ours, metrics, along, ["auxiliary"], look)
         for top, bottom, title, x in ((*column[:2], upper, along), (*column[2:], lower, "epoch")):
             top.set_title(f"{title}, block {block:.0f}")
             top.sharex(bottom)
             top.tick_params(labelbottom=False)
             bottom.autoscale(axis="x")
             bottom.axhline(0, color="0.6", linewidth=0.6)
-            _overlay.label_axis(bottom, x)
+            overlay.label_axis(bottom, x)
     highest = numbers.loc[numbers["metric"] == "block_train_loss", "high"].max()
     for ours_ax, published_ax in zip(axes[0], axes[2], strict=True):  # a spike of a test loss would flatten all
         ours_ax.set_ylim(None if is_overlaid else 0, min(ours_ax.get_ylim()[1], 1.3 * highest))

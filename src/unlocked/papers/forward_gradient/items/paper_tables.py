@@ -9,10 +9,11 @@ import pandas as pd
 
 from unlocked._utils.units import format_fraction, join_words
 from unlocked.forward_gradient.method import Method
-from unlocked.items.comparison import compare_cells, look_up_setting, tabulate_cells
+from unlocked.items.comparison import NOT_RUN, compare_cells, look_up_setting, tabulate_cells
 from unlocked.items.context import Context
 from unlocked.items.table import Row, Table
-from unlocked.papers.forward_gradient.items.tables import SPACES, by_method
+from unlocked.papers.forward_gradient.items.names import SPACES
+from unlocked.papers.forward_gradient.items.tables import by_method
 from unlocked.vision.data import DATASETS
 from unlocked.vision.networks import NETWORKS
 
@@ -100,11 +101,13 @@ def _describe_stand_ins(context: Context, numbers: pd.DataFrame) -> list[str]:
 
 
 def _compare(context: Context) -> pd.DataFrame:
-    """Return the result of `compare_cells` with the data set and the learning rate of our runs."""
+    """Return the result of `compare_cells` with the data set, the learning rate and the size of our runs."""
     numbers = compare_cells(context)
     ours = look_up_setting(context, "data.name")
     data = ours.groupby(numbers["data.name"]).transform("first")  # also for cells that were not run
-    return numbers.assign(our_data=data, our_learning_rate=look_up_setting(context, "optim.lr"))
+    sizes = zip(look_up_setting(context, "model.width"), look_up_setting(context, "optim.epochs"), strict=True)
+    described = [NOT_RUN if pd.isna(width) else f"width {width:g}, {epochs:g} epochs" for width, epochs in sizes]
+    return numbers.assign(our_data=data, our_learning_rate=look_up_setting(context, "optim.lr"), our_size=described)
 
 
 def _describe_runs(context: Context) -> list[str]:

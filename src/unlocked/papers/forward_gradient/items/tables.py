@@ -12,9 +12,9 @@ from unlocked.forward_gradient.method import Method
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.table import Row, Table, mean_deviation, tabulate
+from unlocked.papers.forward_gradient.items.names import SPACES
 from unlocked.vision.auxiliary import HIDDEN
 
-SPACES = {"activity": "activities", "weight": "weights"}
 SEEDS_NOTE = "Mean ± standard deviation over seeds; –: not run at this scale."
 CORNER = "test (training) accuracy, %"
 ACCURACY = mean_deviation("test_accuracy", beside="train_accuracy")

@@ -1,8 +1,7 @@
-"""Draws single runs on the published curves: the picture of the check and of the README."""
+"""Draws single runs on the published curves: the picture of the check."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 import pandas as pd
@@ -12,21 +11,13 @@ from unlocked.forward_gradient.method import Method
 from unlocked.items import style
 from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas
-from unlocked.papers.forward_gradient._curves import EPOCH, QUANTITIES, select_published, smooth_history
-from unlocked.papers.forward_gradient.items import _overlay
-from unlocked.papers.forward_gradient.items.tables import SPACES
-from unlocked.vision.networks import NETWORKS
+from unlocked.papers.forward_gradient.items import overlay
+from unlocked.papers.forward_gradient.items.names import name_method
+from unlocked.papers.forward_gradient.published_curves import EPOCH, QUANTITIES, select_published, smooth_history
 
 METRICS = ("train_loss", "block_train_loss", "cosine")
-_DOTS = _overlay.UNDER | _overlay.POINTS | {"linestyle": "", "markersize": 7, "alpha": 0.45}
+_DOTS = overlay.UNDER | overlay.POINTS | {"linestyle": "", "markersize": 7, "alpha": 0.45}
 _SPARE = (style.SKY, style.PURPLE, style.ORANGE, *style.sequence(24)[::-1])  # for methods that share a guess
-
-
-def name_method(settings: Mapping[str, Any]) -> str:
-    """Return e.g. `local guess, cnn, activities, 8 blocks`."""
-    parts = [Method(settings["target"], settings["guess"]).label, settings.get("auxiliary")]
-    parts += [SPACES.get(settings.get("space", "")), f"{NETWORKS[settings['model.name']].blocks} blocks"]
-    return ", ".join(part for part in parts if isinstance(part, str))
 
 
 def list_points(frames: Frames) -> pd.DataFrame:
@@ -62,10 +53,10 @@ def draw_first_steps(points: pd.DataFrame) -> Canvas:
                 ax.plot(ours["step"], ours["ours"], color=colour, label=label, **style.UNFINISHED)
         ax.set_xlim(left=0)
         ax.set_ylabel("cosine of guess and target" if metric == "cosine" else f"{QUANTITIES[metric]} (nats)")
-        _overlay.label_axis(ax, "step")
+        overlay.label_axis(ax, "step")
     style.panel(
         axes, ["the whole net" if metric == "train_loss" else "the last block with a guess" for metric in metrics]
     )
     keys = {"published": _DOTS, "ours, a line for each seed": {"linewidth": 0.8}}
-    _overlay.add_legend(figure, keys, len(metrics))
+    overlay.add_legend(figure, keys, len(metrics))
     return figure

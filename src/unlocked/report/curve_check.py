@@ -10,8 +10,8 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked.papers.forward_gradient import _curves, _distances
-from unlocked.papers.forward_gradient._distances import AGREES, DIFFERS, NOT_JUDGED, TOLERANCE
+from unlocked.papers.forward_gradient import curve_distances, published_curves
+from unlocked.papers.forward_gradient.curve_distances import AGREES, DIFFERS, NOT_JUDGED, TOLERANCE
 from unlocked.papers.forward_gradient.plotted import FIGURES, has_papers_size
 from unlocked.papers.run import Run
 from unlocked.planning import shipped_files
@@ -29,31 +29,30 @@ def is_published(run: Run, items: Iterable[str]) -> bool:
     """Return whether the paper plots a run's curves, given the items that read it."""
     settings = flatten(run.identity())
     is_plotted = any(name in FIGURES for name in items) and has_papers_size(settings)
-    return is_plotted and not _curves.select_published(settings).empty
+    return is_plotted and not published_curves.select_published(settings).empty
 
 
 @functools.cache
-def load_shipped(also: str = "") -> list[Record]:
-    """Return the shipped runs whose curves the paper plots, and `also` those of another item."""
+def load_shipped() -> list[Record]:
+    """Return the shipped runs whose curves the paper plots."""
     table = shipped_files.PARTIAL / "paper" / shipped_files.TABLE
     if not table.is_file():
         return []
     readers = read_runs(table)["items"].fillna("").str.split()
-    packed = {
-        one.run_id: one for pack in shipped_files.list_packs(table) for one in archive.read_as_trained(pack, Path())
-    }
-    found = [packed[name] for name, items in readers.items() if also in items or is_published(packed[name].run, items)]
-    return sorted(found, key=lambda one: NETWORKS[one.run["model.name"]].blocks)
+    records = (record for pack in shipped_files.list_packs(table) for record in archive.read_as_trained(pack, Path()))
+    packed = {record.run_id: record for record in records}
+    plotted = [packed[name] for name, items in readers.items() if is_published(packed[name].run, items)]
+    return sorted(plotted, key=lambda record: NETWORKS[record.run["model.name"]].blocks)
 
 
 @functools.cache
 def measure_shipped_seeds() -> dict[tuple[str, int], float]:
-    return _distances.measure_seeds(to_frames(one for one in load_shipped() if one.run["model.name"] == POOLED))
+    return curve_distances.measure_seeds(to_frames(one for one in load_shipped() if one.run["model.name"] == POOLED))
 
 
 def pair_points(history: pd.DataFrame, run: Run) -> pd.DataFrame:
     """Return the points of a history beside those that are published for a run."""
-    return _distances.pair_points(history, flatten(run.identity()), measure_shipped_seeds())
+    return curve_distances.pair_points(history, flatten(run.identity()), measure_shipped_seeds())
 
 
 def format_points(points: pd.DataFrame) -> str:
@@ -65,24 +64,19 @@ def format_points(points: pd.DataFrame) -> str:
             (f", block {row.block}:" if row.block >= 0 else "") + f" {row.ours:.{digits}f} ({row.published:.{digits}f})"
             for row in rows.itertuples()
         ]
-        parts.append(_curves.QUANTITIES[metric] + "".join(pairs))
+        parts.append(published_curves.QUANTITIES[metric] + "".join(pairs))
     return "; ".join(parts)
-
-
-def name_missed(distances: pd.DataFrame) -> str:
-    """Return the quantities that are beyond the tolerance, e.g. `test loss, cosine`."""
-    return ", ".join(distances.loc[distances["verdict"] == DIFFERS, "metric"].map(_curves.QUANTITIES))
 
 
 def state_verdict(distances: pd.DataFrame) -> str:
     """Return what a run's distances say, as the end of a sentence about the run."""
-    verdict = _distances.judge_run(distances)
+    verdict = curve_distances.judge_run(distances)
     if verdict == NOT_JUDGED:
         return "is not judged: it has reached no published point for which seeds are shipped"
     steps = f"in its first {distances.loc[distances['verdict'] != NOT_JUDGED, 'step'].max()} steps"
     if verdict == AGREES:
         return f"agrees with the published curves {steps}"
-    missed = name_missed(distances)
+    missed = ", ".join(distances.loc[distances["verdict"] == DIFFERS, "metric"].map(published_curves.QUANTITIES))
     return f"differs from the published curves {steps}, by over {TOLERANCE} times the distance between seeds: {missed}"
 
 
@@ -98,14 +92,14 @@ class Commentary:
 
     def list_lines(self, rows: Sequence[Mapping[str, Any]], is_evaluated: bool) -> list[str]:
         step = rows[-1]["step"] if rows else 0
-        if not step or not (is_evaluated or step < _curves.EPOCH):
+        if not step or not (is_evaluated or step < published_curves.EPOCH):
             return []
         points = pair_points(pd.DataFrame(rows), self.run)
         latest = points[points["step"] > self.told].drop_duplicates("curve", keep="last")
         lines = [f"{BESIDE} step {step}: {format_points(part)}" for step, part in latest.groupby("step")]
         self.told = step
-        distances = _distances.measure_distances(points)
-        is_off = latest["seeds"].notna().any() and _distances.judge_run(distances) == DIFFERS
-        if is_off or step == _curves.EPOCH:
+        distances = curve_distances.measure_distances(points)
+        is_off = latest["seeds"].notna().any() and curve_distances.judge_run(distances) == DIFFERS
+        if is_off or step == published_curves.EPOCH:
             lines.append(f"{BESIDE} so far it {state_verdict(distances)}")
         return lines

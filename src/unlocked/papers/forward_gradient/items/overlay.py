@@ -12,7 +12,7 @@ from matplotlib.ticker import MaxNLocator
 
 from unlocked.items import style
 from unlocked.items.output import Canvas
-from unlocked.papers.forward_gradient._curves import EPOCH, WINDOW
+from unlocked.papers.forward_gradient.published_curves import EPOCH, WINDOW
 
 Look = Callable[..., dict[str, Any]]  # from the settings of a curve to its label and colour
 LINE: dict[str, Any] = {"linewidth": 1.1}

@@ -9,7 +9,7 @@ import numpy as np
 import pandas as pd
 
 from unlocked.items.frames import Frames
-from unlocked.papers.forward_gradient._curves import METHOD, QUANTITIES, select_published, smooth_history
+from unlocked.papers.forward_gradient.published_curves import METHOD, QUANTITIES, select_published, smooth_history
 
 TOLERANCE = 3  # times the distance between seeds
 FEWEST_SEEDS = 3
@@ -61,13 +61,3 @@ def measure_distances(points: pd.DataFrame) -> pd.DataFrame:
 
 def judge_run(distances: pd.DataFrame) -> str:
     return next((verdict for verdict in (DIFFERS, AGREES) if verdict in {*distances["verdict"]}), NOT_JUDGED)
-
-
-def find_rejection(points: pd.DataFrame) -> int | None:
-    """Return the step from which on a run differs, as far as it has come; None if it does not in the end."""
-    first = None
-    for step in sorted({*points["step"]}, reverse=True):
-        if judge_run(measure_distances(points[points["step"] <= step])) != DIFFERS:
-            break
-        first = step
-    return first

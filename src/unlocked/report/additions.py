@@ -20,9 +20,9 @@ from matplotlib.lines import Line2D
 from unlocked._utils.units import plural
 from unlocked.analysis.inference import summarise
 from unlocked.items import style
-from unlocked.items._copies import note_copies
 from unlocked.items.comparison import NOT_RUN
 from unlocked.items.context import Context
+from unlocked.items.copies import note_copies
 from unlocked.items.frames import Frames
 from unlocked.items.output import Figure
 from unlocked.items.table import ADDED, NONE, OURS, Table

@@ -1,0 +1,89 @@
+"""Finds the runs of published accuracies at the papers' own setting, shipped or local, and judges each."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from unlocked.analysis.accuracy import NOT_JUDGED, judge_accuracy
+from unlocked.items.cell import TableCell
+from unlocked.papers.acid.items.methods import named
+from unlocked.papers.forward_gradient.items.names import name_method
+from unlocked.planning.plan import Item
+from unlocked.planning.shipped_files import UNFINISHED
+from unlocked.report.sources import Sources
+from unlocked.store.checkpoints import count_gradients
+from unlocked.store.record import Record
+from unlocked.vision.data import DATASETS
+
+FEWEST_EPOCHS = 2  # shorter runs are those of the check, which compares their curves
+
+
+@dataclass(frozen=True)
+class Training:
+    """One seed of a published cell, finished or not."""
+
+    item: Item
+    cell: TableCell
+    record: Record
+
+    @property
+    def percent(self) -> float:
+        """The last test accuracy; NaN if the run has diverged or was not tested yet."""
+        tests = self.record.series("test_accuracy")["value"]
+        return math.nan if self.record.diverged or tests.empty else 100 * float(tests.iloc[-1])
+
+    @property
+    def copies(self) -> str:
+        """How its images differ from the original ones; empty if they do not."""
+        return str(self.record.summary["provenance"]["data"].get("copies") or "")
+
+    @property
+    def verdict(self) -> str:
+        if self.record.unfinished:
+            return UNFINISHED
+        return NOT_JUDGED if self.copies else judge_accuracy(self.percent, self.cell)
+
+    @property
+    def method(self) -> str:
+        """The method and net in words."""
+        run = self.record.run
+        if run.paper == "acid":
+            words = [named(run["method"], run.get("rate") or math.nan), run.get("graph"), f"{run['workers']} workers"]
+        else:
+            words = [name_method(self.record.row()), f"width {run['model.width']:g}"]
+        return ", ".join(filter(None, words))
+
+    @property
+    def data(self) -> str:
+        title = DATASETS[self.record.run["data.name"]].title
+        return f"{title} ({self.copies})" if self.copies else title
+
+
+def list_accuracy_cells(item: Item) -> list[TableCell]:
+    """Return the published accuracies of one of the papers' own tables; none for other items."""
+    return [cell for cell in item.cells if cell.metric == "accuracy" and item.config.label]
+
+
+def _find_cells(sources: Sources) -> dict[str, tuple[Item, TableCell]]:
+    """Return for each finished or begun run of a published accuracy the first table that prints it, and its cell."""
+    known = sources.catalogue.known
+    places: dict[str, tuple[Item, TableCell]] = {}
+    for item in sources.plan.items.values():
+        for cell in list_accuracy_cells(item):
+            places |= {name: (item, cell) for name in cell.possible if name in known and name not in places}
+    return places
+
+
+def _is_early(name: str, sources: Sources) -> bool:
+    run = sources.plan.possible_runs[name]
+    entry = sources.catalogue.look_up(name)
+    return entry.state == UNFINISHED and entry.gradients < FEWEST_EPOCHS * count_gradients(run) / run["optim.epochs"]
+
+
+def list_trainings(sources: Sources) -> list[Training]:
+    """Return the runs of the scale `paper` that have come beyond their first epochs, in the order of the tables."""
+    places = _find_cells(sources)
+    names = [name for name in places if not _is_early(name, sources)]
+    records = {record.run_id: record for record in (*sources.load_unfinished(names), *sources.load_records(names))}
+    return [Training(*places[name], records[name]) for name in names if name in records]

@@ -1,0 +1,91 @@
+"""The result of the check against the published curves, for the terminal and for the manual."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pandas as pd
+
+from unlocked._utils.paths import PROGRAM
+from unlocked.errors import DataError, choose
+from unlocked.items import output
+from unlocked.items.table import NONE
+from unlocked.papers.forward_gradient import curve_distances, published_curves
+from unlocked.papers.forward_gradient.items.first_steps import draw_first_steps, list_points
+from unlocked.papers.forward_gradient.items.names import name_method
+from unlocked.papers.forward_gradient.plotted import FIGURES
+from unlocked.planning.selection import parse_words, select_cells
+from unlocked.report import curve_check
+from unlocked.report.sources import Sources
+from unlocked.store.record import Record, load_unfinished, to_frames
+
+_HEADER = ["quantity", "points", "up to step", "distance to the paper", "between our seeds", "verdict"]
+
+
+def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
+    """Return the selected runs with published curves, by a title. A checkpoint here goes before a shipped run."""
+    plan = sources.plan
+    words = selection if parse_words(selection)[0] else " ".join([*FIGURES, selection])
+    names = dict.fromkeys(name for cell in select_cells(plan, words, any_seed=True) for name in cell.runs)
+    known = filter(sources.catalogue.known.__contains__, names)
+    plotted = [name for name in known if curve_check.is_published(plan.possible_runs[name], plan.items_of(name))]
+    found = {}
+    for record in (*sources.load_records(plotted), *sources.load_unfinished(plotted)):
+        is_recorded = record.run_id in sources.catalogue.recorded and not record.unfinished
+        if not is_recorded and (saved := sources.catalogue.find_checkpoint(record.run_id)):
+            found[record.run_id] = load_unfinished(saved, record.run)
+        else:
+            found[record.run_id if is_recorded else f"{record.run_id} (shipped)"] = record
+    if not found:
+        raise DataError(f"no selected run at the scale {plan.scale.name} has begun a published curve: {PROGRAM} check")
+    return found
+
+
+def _measure(record: Record) -> pd.DataFrame:
+    return curve_distances.measure_distances(curve_check.pair_points(record.history, record.run))
+
+
+def _list_rows(distances: pd.DataFrame) -> list[list[str]]:
+    return [
+        [published_curves.QUANTITIES[metric], str(points), str(step), *(_format(one, metric) for one in both), verdict]
+        for metric, points, step, *both, verdict in distances.itertuples(index=False)
+    ]
+
+
+def _format(distance: float, metric: str) -> str:
+    return NONE if pd.isna(distance) else f"{distance:.{4 if metric == 'cosine' else 3}f}"
+
+
+def print_check(sources: Sources, selection: str, picture: Path | None) -> bool:
+    """Print the distances of the selected runs and draw them. Returns whether none differs from the paper."""
+    kind = choose("--out: ending", picture.suffix[1:].lower(), output.METADATA) if picture else ""
+    runs = find_runs(sources, selection)
+    verdicts = []
+    is_missed = False
+    for title, record in runs.items():
+        distances = _measure(record)
+        if len(distances):
+            print(f"{title}\n{pd.DataFrame(_list_rows(distances), columns=_HEADER).to_string(index=False)}\n")
+        is_missed |= record.diverged or curve_distances.judge_run(distances) == curve_distances.DIFFERS
+        verdicts.append(f"{title} {'diverged' if record.diverged else curve_check.state_verdict(distances)}")
+    if picture and len(points := list_points(to_frames(runs.values()))):
+        picture.parent.mkdir(parents=True, exist_ok=True)
+        output.draw_picture(draw_first_steps(points), kind, {}, picture)
+        print(f"both are drawn in {picture}")
+    print(*verdicts, sep="\n")
+    return not is_missed
+
+
+def measure_shipped() -> pd.DataFrame:
+    """Return the judged distances of the shipped runs from the published curves, a row for each run and quantity.
+
+    `curve` is the first of the published training's curves in `curves.csv`.
+    """
+    tables = []
+    for record in curve_check.load_shipped():
+        points = curve_check.pair_points(record.history, record.run)
+        about = {"method": name_method(record.row()), "seed": record.run.seed, "curve": points["curve"].min()}
+        tables.append(curve_distances.measure_distances(points).assign(**about))
+    rows = pd.concat(tables).query(f"verdict != '{curve_distances.NOT_JUDGED}'")
+    rows = rows.assign(quantity=rows["metric"].map(published_curves.QUANTITIES))
+    return rows[["method", "seed", "curve", "quantity", "step", "distance", "between_seeds", "verdict"]]

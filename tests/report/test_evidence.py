@@ -1,0 +1,134 @@
+"""Tests which setup gives a claim its verdict, and the table of accuracies at the papers' own setting."""
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pandas as pd
+import pytest
+import torch
+
+from fakes import fake_record
+from unlocked.planning import shipped_files
+from unlocked.planning.config import ROOT
+from unlocked.record import load_model
+from unlocked.report import overview, runs_table
+from unlocked.report.accuracies import list_trainings
+from unlocked.report.evidence import EvidenceTable, gather_evidence, list_scales, plan_scale
+from unlocked.report.sources import FIGURES, Sources
+from unlocked.report.templates import render_passage
+from unlocked.store import archive, travel
+from unlocked.store.weights import read_weights
+
+SHIPPED_RUN = "global-local-weight-linear-b16-w0.5-s0-a8ad9342"
+
+
+def gather(folder):
+    return gather_evidence(list_scales(Sources(plan_scale("photographs"), folder / "results", folder)))
+
+
+def list_setups(evidence, claim):
+    return [(finding.setup.scale, finding.setup.item) for finding in evidence.findings[claim]]
+
+
+@pytest.fixture(scope="module")
+def shipped(tmp_path_factory):
+    return gather(tmp_path_factory.mktemp("nothing"))
+
+
+@pytest.fixture(scope="module")
+def training(shipped):
+    return next(training for training in shipped.trainings if training.record.run_id == SHIPPED_RUN)
+
+
+def test_the_nearest_setup_decides_and_the_others_follow(shipped):
+    assert list_setups(shipped, "A2") == [
+        ("paper", "acid_small_images"),
+        ("photographs", "acid_stored_gradients"),
+        ("photographs", ""),
+        ("reduced", ""),
+    ]
+    assert ["as the authors do" in finding.size for finding in shipped.findings["A2"]] == [False, False, True, True]
+
+
+def test_a_nearer_setup_with_too_few_seeds_does_not_decide(shipped):
+    assert list_setups(shipped, "B9") == [("reduced", ""), ("photographs", "")]
+
+
+def test_what_needs_no_training_is_not_called_reproduced(shipped):
+    computed = {name for name, (first, *_) in shipped.findings.items() if first.verdict == "only computed or simulated"}
+    assert computed == {"A5", "A13", "A14"}
+
+
+@pytest.mark.parametrize(
+    ("found", "first"),
+    [
+        ("not supported", ("gpu", "not reproduced")),
+        ("inconclusive", ("gpu", "inconclusive")),
+        ("too few seeds", ("photographs", "reproduced")),
+    ],
+)
+def test_local_runs_of_a_nearer_setup_decide_whatever_they_show(tmp_path, found, first):
+    for run in plan_scale("gpu").claims["B8"].runs.values():
+        fake_record(run, tmp_path / "results", ["test_accuracy"])
+    rows = pd.read_csv(FIGURES / "photographs" / "claims" / "verdicts.csv").query("id == 'B8'")
+    (tmp_path / "gpu" / "claims").mkdir(parents=True)
+    rows.assign(verdict=found, claim_verdict=found).to_csv(tmp_path / "gpu" / "claims" / "verdicts.csv", index=False)
+    findings = gather(tmp_path).findings["B8"]
+    assert (findings[0].setup.scale, findings[0].verdict) == first
+    assert len(findings) == 3
+
+
+def test_the_shipped_training_is_the_published_cell_and_misses_it(training):
+    assert (training.cell.value, round(training.percent, 1), training.verdict) == ("78.5", 83.3, "missed")
+    assert SHIPPED_RUN in training.cell.runs
+    assert not training.copies
+
+
+def test_a_further_packed_run_gets_a_row_and_a_curve(tmp_path):
+    plan = plan_scale("paper")
+    cell = next(cell for cell in plan.item("forward_gradient_table_8").cells if cell.value == "49.6")
+    fake_record(plan.possible_runs[cell.possible[1]], tmp_path / "results", ["test_accuracy"])
+    recorded = Sources(plan, tmp_path / "results", tmp_path / "figures")
+    runs_table.write(recorded, tmp_path / "figures" / "paper" / "runs.csv")
+    shutil.rmtree(tmp_path / "results")
+    trainings = list_trainings(Sources(plan, tmp_path / "results", tmp_path / "figures"))
+    text = render_passage("accuracies", evidence=EvidenceTable([], {}, trainings))
+    assert "|*49.6 ± 0.9*|50.0|met|1|0|" in text
+    assert "|*78.5 ± 0.3*|83.3|missed|0|4|" in text
+    published = overview.list_training_points(trainings).query("kind == 'published'")
+    assert {78.5, 49.6} <= {*published["percent"]}
+
+
+def test_an_unfinished_run_is_shown_with_its_restarts_and_not_judged(training):
+    record = training.record
+    legs = [{"steps": [step, step + 39], "from_small_state": step > 390} for step in (0, 390, 585, 7800)]
+    summary = record.summary | {
+        "status": "unfinished",
+        "counts": {"gradients": 40 * 390},
+        "provenance": record.summary["provenance"] | {"legs": legs},
+    }
+    history = record.history.query("epoch <= 40").assign(value=0.785)
+    begun = replace(training, record=replace(record, summary=summary, history=history))
+    text = render_passage("accuracies", evidence=EvidenceTable([], {}, [begun]))
+    assert "|78.5 at epoch 40 of 100|unfinished|0|2|" in text
+    assert "0 met and 0 missed" in text
+    assert overview.list_training_points([begun]).query("kind == 'restart'")["epoch"].tolist() == [1.5, 20]
+
+
+def test_the_shipped_weights_are_those_of_the_shown_run_in_half_precision(training, tmp_path):
+    pack = shipped_files.WEIGHTS / "paper.zip"
+    assert travel.restore_runs(pack, tmp_path)[SHIPPED_RUN] == travel.RESTORED
+    (record,) = (record for record in archive.read_as_trained(pack, tmp_path) if record.run_id == SHIPPED_RUN)
+    assert runs_table.digest(record.history) == runs_table.digest(training.record.history)
+    assert len(record.series("test_accuracy")) == record.run["optim.epochs"] == 100
+    weights, _ = read_weights(record.folder / "model.safetensors")
+    assert {tensor.dtype for tensor in weights.values() if tensor.dim() > 1} == {torch.float16}
+    logits = load_model(record.folder)(torch.zeros(2, 3, 32, 32))
+    assert logits.shape == (2, 10)
+    assert logits.isfinite().all()
+
+
+def test_the_manual_evaluates_this_run():
+    for page in ("long_runs.md", "artifact.md"):
+        assert f"evaluate {SHIPPED_RUN} " in Path(ROOT, "docs", page).read_text()
