@@ -93,6 +93,7 @@ def invent_results(study, measure):
         ({"settings": {"data.validation": 0.1}}, "data.validation"),
         ({"vary": {"rate": [1, 2], "strength": [1, 2]}}, "vary"),
         ({"vary": {"workers": [4, 8]}}, "workers"),
+        ({"tune": {"lr": [0.1]}}, "optim.lr"),
         ({"tune": {"optim.lr": 0.1}}, "tune.optim.lr"),
         ({"tune": {"optim.lr": [0.1, "1e-1"]}}, "tune.optim.lr"),
         ({"tune": {"optim.lr": [0.1, -1]}}, "tune.optim.lr"),

@@ -342,7 +342,8 @@ def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
             raise SettingError(key, value, "a run's file imports nothing: give it as --runtime plugins=FILE")
         if key not in dotted(kind):
             beside = [name for name in dotted(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
-            near = ", ".join(difflib.get_close_matches(key, beside, n=3, cutoff=0.0))
+            in_groups = sorted(name for name in dotted(kind) if name.endswith(f".{key}"))
+            near = ", ".join(in_groups or difflib.get_close_matches(key, beside, n=3, cutoff=0.0))
             advice = f"; near: {near}" if near else ""
             raise SettingError(key, value, f"is no setting of {kind.__name__} ({first_line(kind)}){advice}")
     return build(kind, nest(flat))

@@ -113,7 +113,7 @@ class Setup:
 def read_setup(values: Mapping[str, Any]) -> Setup:
     """Return the setup for Snakemake's `config`. Raises an error of one line for a setting that cannot work."""
     values = {key: TRUTH.get(value, value) if isinstance(value, str) else value for key, value in values.items()}
-    study = Path(str(values["study"])) if "study" in values else None
+    study = Path(str(values["study"])) if values.get("study") else None
     if study:
         values = _add_study(values, study)
     runtime = {key: value for key, value in values.items() if key not in dotted(WorkflowSettings)}
@@ -154,6 +154,8 @@ def _read_settings(given: dict[str, Any]) -> WorkflowSettings:
         given["set"] = [*filter(None, re.split(r"\s+(?![^\[]*\])", given["set"] or ""))]
     if isinstance(given.get("cells"), list):
         given["cells"] = " ".join(map(str, given["cells"]))
+    if "study" in given and not given["study"]:
+        raise SettingError("study", "", "must name a file, see docs/studies.md")
     if "cells" in given and not str(given["cells"] or "").strip("; "):
         raise SettingError("cells", "", "must name a table, a figure or a setting: `unlocked cells` lists them")
     settings = build(WorkflowSettings, given)
