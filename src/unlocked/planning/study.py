@@ -121,9 +121,10 @@ class Study:
         return list(self.file.vary.get(self.varied, [None]))
 
     def is_at_edge(self, key: str, value: Any) -> bool:
-        """Return whether a value is the smallest or the largest of several numbers that were tried."""
+        """Return whether a value is the smallest or the largest of several tried numbers. Nothing lies below 0."""
         grid = self.file.tune[key]
-        return len(grid) > 1 and all(type(tried) in (int, float) for tried in grid) and value in (min(grid), max(grid))
+        is_ordered = len(grid) > 1 and all(type(tried) in (int, float) for tried in grid)
+        return is_ordered and value != 0 and value in (min(grid), max(grid))
 
 
 def read_study(path: Path) -> StudyFile:

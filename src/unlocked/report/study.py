@@ -29,7 +29,12 @@ from unlocked.planning.captions import describe_data
 from unlocked.planning.study import Arm, Study
 from unlocked.vision import networks
 
-TITLES = {"optim.lr": "learning rate", "optim.weight_decay": "weight decay", "model.width": "width"}
+TITLES = {
+    "optim.lr": "learning rate",
+    "optim.weight_decay": "weight decay",
+    "optim.momentum": "momentum",
+    "model.width": "width",
+}
 METRICS = {
     "test_accuracy": "test accuracy (%)",
     "train_loss": "training loss",
@@ -224,7 +229,8 @@ class Results:
                 curve = frames.curve(metric, []).query("step > 0 and mean > 0")
                 if metric == "test_accuracy":
                     curve[["mean", "low", "high"]] *= 100
-                style.curve(ax, curve["epoch"], curve, self._get_look(arm.method))
+                marker = "o" if len(curve) == 1 else ""
+                style.curve(ax, curve["epoch"], curve, self._get_look(arm.method) | {"marker": marker})
                 ax.set(xlabel="epoch" if ax.get_subplotspec().is_last_row() else "", ylabel=METRICS[metric])
                 if metric != "test_accuracy" and len(curve):
                     ax.set_yscale("log")
