@@ -113,7 +113,7 @@ def contributions(layer: nn.Module, inputs: Tensor, cotangent: Tensor) -> dict[s
     cotangent: the gradient at the layer's outputs.
     """
     step = passes.forward(0, layer, inputs, chained=False, record_calls=True)
-    return spaces.PerSampleWeight().read(step, cotangent)
+    return spaces.PerSampleWeight().to_vectors(step, cotangent)
 
 
 @contextmanager

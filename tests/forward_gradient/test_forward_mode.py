@@ -20,7 +20,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from forward_gradient.conftest import SPACES, Net, assert_as_reference, assert_same, generator, small_net
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, forward_mode, split
-from unlocked.forward_gradient.derivatives import FewPasses
+from unlocked.forward_gradient.jvp_rules import JvpRules
 from unlocked.forward_gradient.memory import peak_bytes
 
 CELLS = list(itertools.product(("global", "local"), ("random", "local", "ntk", "fixed_ntk"), SPACES))
@@ -66,7 +66,7 @@ def test_labels_that_a_loss_leaves_out_are_not_in_its_mean(shape: tuple[int, ...
     scores = torch.randn(shape[0], 5, *shape[1:], generator=generator(0), dtype=torch.float64)
     labels = torch.randint(5, shape, generator=generator(1))
     labels[1:3] = -100
-    each = forward_mode.per_sample_losses(functional.cross_entropy, scores, labels)
+    each = forward_mode.compute_sample_losses(functional.cross_entropy, scores, labels)
     assert each.shape == (4,)
     torch.testing.assert_close(each.sum(), functional.cross_entropy(scores, labels))
 
@@ -144,7 +144,7 @@ SOME = [m for count in (1, 2, 3) for m in itertools.combinations(range(3), count
 
 
 def assert_moves_as_torch_says(function: Callable[..., Tensor], values: list[Tensor], moving: tuple[int, ...]) -> Calls:
-    """Compare the forward derivatives of `FewPasses` with torch's, along the inputs with the indices `moving`.
+    """Compare the forward derivatives of `JvpRules` with torch's, along the inputs with the indices `moving`.
 
     They are compared for one tangent and for two at once. Returns the operations executed for one tangent.
     """
@@ -158,9 +158,9 @@ def assert_moves_as_torch_says(function: Callable[..., Tensor], values: list[Ten
 
     with torch.no_grad():
         wanted = vmap(slope)(*along)
-        with Calls() as calls, FewPasses():
+        with Calls() as calls, JvpRules():
             torch.testing.assert_close(slope(*(one[0] for one in along)), tuple(one[0] for one in wanted))
-        with FewPasses():
+        with JvpRules():
             torch.testing.assert_close(vmap(slope)(*along), wanted)
     return calls
 
@@ -207,7 +207,7 @@ def test_other_batch_norms_are_torch_s_own() -> None:
     ):
         own = copy.deepcopy(layer.double())
         other = copy.deepcopy(layer.double())
-        with FewPasses():
+        with JvpRules():
             found = own(images)
         torch.testing.assert_close(found, other(images))
         torch.testing.assert_close(own.state_dict(), other.state_dict())
@@ -215,7 +215,7 @@ def test_other_batch_norms_are_torch_s_own() -> None:
 
 def test_a_batch_of_ignored_labels_has_no_slope():
     def losses(logits):
-        return forward_mode.per_sample_losses(functional.cross_entropy, logits, torch.full((2,), -100))
+        return forward_mode.compute_sample_losses(functional.cross_entropy, logits, torch.full((2,), -100))
 
     assert forward_mode.compute_jvp(losses, torch.ones(2, 3), torch.eye(2, 3)).tolist() == [0, 0]
 

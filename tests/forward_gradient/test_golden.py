@@ -73,7 +73,7 @@ def test_per_sample_contributions(golden: dict, case: str, layer: nn.Module) -> 
     inputs = tensor(values["inputs"])
     found = contributions(layer, inputs, tensor(values["grad_output"]))
     for name in ("weight", "bias"):
-        every = [found[name].weighted(alone) for alone in torch.eye(len(inputs), dtype=torch.float64)]
+        every = [found[name].sum_weighted(alone) for alone in torch.eye(len(inputs), dtype=torch.float64)]
         torch.testing.assert_close(torch.stack(every), tensor(values[name]), **CLOSE)
 
 

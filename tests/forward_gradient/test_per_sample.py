@@ -27,11 +27,11 @@ def assert_as_formed(layer: nn.Module, inputs: Tensor) -> None:
         for found, expected in zip(left[name].inner([right[name], left[name]]), products, strict=True):
             torch.testing.assert_close(found, expected, **CLOSE)
         torch.testing.assert_close(left[name].inner_with(other), products[0], **CLOSE)
-        torch.testing.assert_close(left[name].weighted(c), torch.tensordot(c, one, 1), **CLOSE)
-        [response] = left[name].responses(other)
+        torch.testing.assert_close(left[name].sum_weighted(c), torch.tensordot(c, one, 1), **CLOSE)
+        [response] = left[name].compute_responses(other)
         adjoint = (response * at_outputs[0]).flatten(1).sum(1)
         torch.testing.assert_close(adjoint, products[0], **CLOSE)
-        torch.testing.assert_close(right[name].responses()[0], response, **CLOSE)
+        torch.testing.assert_close(right[name].compute_responses()[0], response, **CLOSE)
 
 
 @settings(max_examples=60, deadline=None)
@@ -110,7 +110,7 @@ class Square(nn.Module):
 def test_layers_without_a_rule_are_differentiated_sample_by_sample() -> None:
     """Convolutions with unusual padding and user-defined layers work in both modes."""
     for unknown in (nn.Conv2d(4, 3, 3, padding="same"), nn.Conv2d(4, 3, 3, padding_mode="circular"), Scaled(4)):
-        assert not per_sample.is_known(unknown)
+        assert not per_sample.has_closed_form(unknown)
         assert_as_formed(unknown, normal(5, 4, 6, 6))
     assert_as_formed(Square(8), normal(5, 8))
     net = small_net()

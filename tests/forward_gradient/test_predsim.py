@@ -69,4 +69,4 @@ def test_any_shape_with_a_dead_sample_and_soft_or_ignored_labels(shape):
 def test_other_labels_are_refused():
     [head] = heads.predsim([(6,)], 3)
     with pytest.raises(SettingError, match=r"labels = 'tuple': must be classes"):
-        passes.auxiliary_loss(head, torch.ones(2, 6), (0, 1), lambda scores, _: scores.mean())
+        passes.compute_auxiliary_loss(head, torch.ones(2, 6), (0, 1), lambda scores, _: scores.mean())

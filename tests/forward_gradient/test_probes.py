@@ -58,5 +58,7 @@ def test_a_net_that_was_pickled_by_an_earlier_release_trains():
     net = small_net()
     old = ForwardGradient(net.blocks, net.auxiliaries, METHODS[0])
     loaded = ForwardGradient.__new__(ForwardGradient)
-    loaded.__setstate__({name: value for name, value in vars(old).items() if name not in ("probes", "_seen")})
+    loaded.__setstate__(
+        {name: value for name, value in vars(old).items() if name not in ("probes", "_auxiliary_states")}
+    )
     assert loaded.backward(net.inputs, net.labels).isfinite().all()

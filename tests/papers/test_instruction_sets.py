@@ -56,7 +56,7 @@ def nets() -> Iterator[tuple]:
         for name, heads in [*((name, "cnn") for name in IN_BLOCKS), ("resnet18_2", "copy")]:
             run = forward.run({"model.name": name, "model.width": width, "auxiliary": heads, "target": "local"})
             net = network.build(run, data)
-            network.execute_as_set_(net, run)
+            network.apply_runtime_(net, run)
             yield f"{name} {heads} {width}", net
 
 

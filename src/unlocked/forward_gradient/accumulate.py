@@ -18,7 +18,7 @@ from torch.nn.modules.module import register_module_module_registration_hook
 from torch.nn.parallel import DistributedDataParallel
 
 
-def with_gradients(loss: Tensor, gradients: Mapping[Tensor, Tensor | None]) -> Tensor:
+def attach_gradients(loss: Tensor, gradients: Mapping[Tensor, Tensor | None]) -> Tensor:
     """Return the loss () with the given gradients: its `.backward()` adds them to the parameters' `.grad`.
 
     A parameter whose gradient is None gets none; if its `.grad` was None, it stays None.
@@ -26,12 +26,12 @@ def with_gradients(loss: Tensor, gradients: Mapping[Tensor, Tensor | None]) -> T
     # Parameters without a gradient stay in the graph, because DistributedDataParallel waits for all parameters.
     # Of these, only those with hooks are left out, because hooks expect a gradient.
     hooked = {p for p in gradients if p._backward_hooks or p._post_accumulate_grad_hooks}
-    given = {p: gradient for p, gradient in gradients.items() if gradient is not None or p not in hooked}
-    carrier: Tensor = _WithGradients.apply(loss, [*given.values()], *given)
+    attached = {p: gradient for p, gradient in gradients.items() if gradient is not None or p not in hooked}
+    carrier: Tensor = _AttachGradients.apply(loss, [*attached.values()], *attached)
     return carrier
 
 
-class _WithGradients(Function):
+class _AttachGradients(Function):
     @staticmethod
     def forward(ctx: Any, loss: Tensor, gradients: list[Tensor | None], *parameters: Tensor) -> Tensor:
         ctx.gradients = gradients
@@ -39,7 +39,7 @@ class _WithGradients(Function):
         return loss.clone()
 
     @staticmethod
-    def backward(ctx: Any, by: Tensor) -> tuple[Tensor | None, ...]:
+    def backward(ctx: Any, loss_gradient: Tensor) -> tuple[Tensor | None, ...]:
         pairs = zip(ctx.parameters, ctx.gradients, strict=True)
         unset = [parameter for parameter, gradient in pairs if gradient is None and parameter.grad is None]
 
@@ -52,7 +52,7 @@ class _WithGradients(Function):
         # A callback that is queued by another callback runs after that.
         queue = Variable._execution_engine.queue_callback
         queue(lambda: queue(unset_again))
-        return None, None, *(None if gradient is None else gradient * by for gradient in ctx.gradients)
+        return None, None, *(None if gradient is None else gradient * loss_gradient for gradient in ctx.gradients)
 
 
 @contextmanager
@@ -67,39 +67,40 @@ def without_hooks(parameters: Iterable[Tensor]) -> Iterator[None]:
     try:
         yield
     finally:
-        for parameter, its_hooks in hooks:
-            parameter._backward_hooks = its_hooks
+        for parameter, parameter_hooks in hooks:
+            parameter._backward_hooks = parameter_hooks
 
 
-_made = 0
+_wrapper_count = 0
 
 
-def _count(module: Module, _: str, __: Module | None) -> None:
-    global _made
-    _made += issubclass(type(module), DistributedDataParallel)
+def _count_wrapper(module: Module, _: str, __: Module | None) -> None:
+    global _wrapper_count
+    if issubclass(type(module), DistributedDataParallel):
+        _wrapper_count += 1
 
 
 @functools.cache
 def _start_counting() -> None:
     """Begin to count DistributedDataParallel wrappers: each registers the module that it wraps."""
-    register_module_module_registration_hook(_count)
+    register_module_module_registration_hook(_count_wrapper)
 
 
 def count_wrappers() -> int:
-    """Return a number that has changed if a DistributedDataParallel was made since the last call; 0 in one process."""
+    """Return a counter that grows with each new DistributedDataParallel. It is 0 without other processes."""
     if not (distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1):
         return 0
     _start_counting()
-    return _made + 1
+    return _wrapper_count + 1
 
 
-def is_averaged(parameters: Iterable[Tensor]) -> bool:
+def is_in_ddp(parameters: Iterable[Tensor]) -> bool:
     """Return whether a DistributedDataParallel averages the gradients of these parameters among processes.
 
     It searches all live objects, because DistributedDataParallel leaves no mark on the module that it wraps.
     """
     if not (distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1):
         return False
-    known = {*parameters}
-    wrappers = (one for one in gc.get_objects() if issubclass(type(one), DistributedDataParallel))
-    return any(not known.isdisjoint(wrapper.parameters()) for wrapper in wrappers)
+    parameter_set = {*parameters}
+    wrappers = (instance for instance in gc.get_objects() if issubclass(type(instance), DistributedDataParallel))
+    return any(not parameter_set.isdisjoint(wrapper.parameters()) for wrapper in wrappers)

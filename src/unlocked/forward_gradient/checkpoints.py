@@ -10,28 +10,28 @@ from typing import Any
 from torch.utils.checkpoint import CheckpointFunction, checkpoint
 
 _lock = threading.Lock()
-_entered = 0  # contexts that are open, in all threads
+_open_contexts = 0  # in all threads
 
 
 @contextmanager
 def never_reentrant() -> Iterator[None]:
-    """Run `checkpoint(..., use_reentrant=True)` as the other variant inside this context.
+    """Run `checkpoint(..., use_reentrant=True)` with `use_reentrant=False` inside this context.
 
     The reentrant one only supports `.backward()`, and loses the parameters' gradients if the inputs need none, as those
     of a block often do. The other one computes the same and saves as much memory.
     """
-    global _entered
+    global _open_contexts
     with _lock:
-        _entered += 1
-        CheckpointFunction.apply = staticmethod(_not_reentrant)
+        _open_contexts += 1
+        CheckpointFunction.apply = staticmethod(_checkpoint_without_reentry)
     try:
         yield
     finally:
         with _lock:
-            _entered -= 1
-            if not _entered:
+            _open_contexts -= 1
+            if not _open_contexts:
                 del CheckpointFunction.apply  # it is inherited
 
 
-def _not_reentrant(function: Callable[..., Any], preserve_rng_state: bool, *arguments: Any) -> Any:
+def _checkpoint_without_reentry(function: Callable[..., Any], preserve_rng_state: bool, *arguments: Any) -> Any:
     return checkpoint(function, *arguments, use_reentrant=False, preserve_rng_state=preserve_rng_state)

@@ -19,54 +19,61 @@ class Share:
     """What a stage holds of the model, as far as `split` or the given model tell.
 
     Attributes:
-        places: The index of each of its parts, with the number of the model's blocks.
+        positions: The index of each of its parts, with the number of the model's blocks.
         held: The names of its parameters in the model.
         trained: The names of those that it trains.
-        wanted: The names of all parameters of the given model; empty without one.
+        required: The names of all parameters of the given model; empty without one.
     """
 
-    places: list[tuple[int, int]]
+    positions: list[tuple[int, int]]
     held: set[str]
     trained: set[str]
-    wanted: set[str]
+    required: set[str]
 
 
 def describe_share(stage: ForwardGradient, model: nn.Module | None) -> Share:
-    """Return a stage's share of the model."""
-    wanted = {} if model is None else dict(model.named_parameters())
-    named = wanted or {name: p for origin in list_origins([stage]) for name, p in origin.parameters.items()}
-    own = {*stage.parameters()}
-    held = {name for name, parameter in named.items() if parameter in own}
+    """Return which parts and parameters of the model a stage holds."""
+    required = {} if model is None else dict(model.named_parameters())
+    named = required or {name: p for origin in list_origins([stage]) for name, p in origin.parameters.items()}
+    stage_parameters = {*stage.parameters()}
+    held = {name for name, parameter in named.items() if parameter in stage_parameters}
     chain = [*stage.blocks, stage.auxiliaries[-1]] if stage.relay.is_last else stage.blocks
-    places = [(origin.index, origin.blocks) for origin in list_origins(chain)]
-    return Share(places, held, {name for name in held if named[name].requires_grad}, {*wanted})
+    positions = [(origin.index, origin.blocks) for origin in list_origins(chain)]
+    return Share(positions, held, {name for name in held if named[name].requires_grad}, {*required})
 
 
 def check_division(shares: Sequence[Share]) -> None:
     """Raise `SettingError` unless the stages hold the whole model in order, and train each parameter in one place."""
-    places = [place for share in shares for place in share.places]
+    positions = [position for share in shares for position in share.positions]
     # Without a model to gather, its classifier may be replaced by another.
-    spare = 0 if shares[0].wanted else 1
-    for (index, blocks), following in pairwise([(0, 0), *places, (0, 0)]):
-        if following != (index + 1, blocks) and not (following[0] == 0 and index >= blocks - spare):
-            right = f"must be the parts 0 to {places[0][1]} of the model, the last being its classifier, once in order"
-            raise SettingError("blocks of the stages", [[index for index, _ in one.places] for one in shares], right)
-    if not places and (missing := shares[0].wanted.difference(*(share.held for share in shares))):
+    optional_parts = 0 if shares[0].required else 1
+    for (index, blocks), following in pairwise([(0, 0), *positions, (0, 0)]):
+        if following != (index + 1, blocks) and not (following[0] == 0 and index >= blocks - optional_parts):
+            right = (
+                f"must be the parts 0 to {positions[0][1]} of the model, the last being its classifier, once in order"
+            )
+            raise SettingError(
+                "blocks of the stages", [[index for index, _ in share.positions] for share in shares], right
+            )
+    if not positions and (missing := shares[0].required.difference(*(share.held for share in shares))):
         raise SettingError("parameter", min(missing), "is in no stage: divide the whole model among them")
-    for (rank, one), (later, other) in combinations(enumerate(shares), 2):
-        if shared := (one.trained & other.held) | (one.held & other.trained):
-            right = f"is in the stages {rank} and {later}, where it would drift apart: untie or freeze it"
+    for (rank, share), (other_rank, other) in combinations(enumerate(shares), 2):
+        if shared := (share.trained & other.held) | (share.held & other.trained):
+            right = f"is in the stages {rank} and {other_rank}, where it would drift apart: untie or freeze it"
             raise SettingError("parameter", min(shared), right)
 
 
 def check_self_contained(stage: ForwardGradient) -> None:
-    """Raise `SettingError` if a stage reads what only another would keep up to date."""
+    """Raise `SettingError` if a stage has a loss that learns, or refers to a module outside itself."""
     if isinstance(stage.loss, nn.Module) and any(p.requires_grad for p in stage.loss.parameters()):
         raise SettingError("loss", type(stage.loss).__name__, "would only learn in the last stage: freeze it")
-    own = {*stage.modules()}
+    stage_modules = {*stage.modules()}
     for module in stage.modules():
         for name, value in vars(module).items():
-            if any(isinstance(leaf, nn.Module) and leaf not in own and _has_state(leaf) for leaf in tree_leaves(value)):
+            if any(
+                isinstance(leaf, nn.Module) and leaf not in stage_modules and _has_state(leaf)
+                for leaf in tree_leaves(value)
+            ):
                 right = "is a module outside this stage, which sees no batch here: pass masks as side inputs"
                 raise SettingError("attribute", f"{type(module).__name__}.{name}", right)
 

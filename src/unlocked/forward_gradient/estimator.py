@@ -3,9 +3,9 @@
 Each block is processed in four steps:
 
 1. `_process_block` finds the target T, a gradient at the block's outputs, and converts it into vectors of the space.
-2. `_guess` makes the guess G, in the same space.
-3. `_coefficient` computes the coefficient c, i.e. how much of G to take.
-4. `_estimate` converts c G into gradients of the block's parameters.
+2. `_make_guess` makes the guess G, in the same space.
+3. `_compute_coefficient` computes the coefficient c, i.e. how much of G to take.
+4. `_estimate_block` converts c G into gradients of the block's parameters.
 
 If the gradient of the net's loss has to be propagated back through all blocks, the forward passes of all blocks run
 first, and the blocks are then processed from the last to the first. Otherwise each block is processed right after its
@@ -31,7 +31,7 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
-from unlocked.forward_gradient import forward_mode, guesses, measures, passes, repeated, spaces, span
+from unlocked.forward_gradient import forward_mode, guesses, measures, passes, repeated_passes, spaces, span
 from unlocked.forward_gradient.checkpoints import never_reentrant
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
@@ -155,7 +155,7 @@ def estimate(
     frozen = (
         [] if update_statistics else [*blocks, *estimation.auxiliaries, *(guess_auxiliaries or ()), *(probes or ())]
     )
-    with torch.enable_grad(), never_reentrant(), passes.frozen_statistics(*frozen), estimation.followed():
+    with torch.enable_grad(), never_reentrant(), passes.frozen_statistics(*frozen), estimation.enter_mode():
         return estimation.run(notes)
 
 
@@ -183,7 +183,7 @@ class _Estimation:
     method: Method
     loss: Loss
     measure: bool
-    update: bool
+    update_statistics: bool
     precision: str
     draw: Draw
     probes: Sequence[nn.Module]
@@ -203,23 +203,27 @@ class _Estimation:
             right = "would be backpropagation, as the last block is exact: cut the net, or pass [model] and [None]"
             raise SettingError("blocks", 1, right)
         self.last = len(self.blocks) - 1 if self.relay.is_last else len(self.blocks)
-        compared = self.measure and method.trains_blocks
-        self.is_exact = not (method.is_projected or compared)  # parameters get the target itself, not a projection
+        is_measured = self.measure and method.trains_blocks
+        self.is_exact = not (method.is_projected or is_measured)  # parameters get the target itself, not a projection
         # chained blocks: the gradient of the net's loss is propagated back through all of them
-        is_asked = method.trains_blocks and (method.of_target.uses_net or compared or method.of_guess.source == "error")
-        self.is_chained = is_asked and method.mode == "projection"
+        needs_global_gradient = method.trains_blocks and (
+            method.of_target.uses_net or is_measured or method.of_guess.source == "error"
+        )
+        self.is_chained = needs_global_gradient and method.mode == "projection"
         # the gradient of every auxiliary loss is propagated back through its block, to the previous one
-        self.hands_back = method.trains_blocks and method.of_target.uses_next and method.mode == "projection"
+        self.backpropagates_next_loss = (
+            method.trains_blocks and method.of_target.uses_next and method.mode == "projection"
+        )
         # noise in the weights needs no backward pass through a block
         is_noise = method.of_guess.source == "noise" and method.space == "weight"
         self.is_forward_only = is_noise and method.mode == "forward_mode"
-        self.heads: dict[int, HeadPass] = {}
-        self.probed: dict[int, HeadPass] = {}
+        self.head_passes: dict[int, HeadPass] = {}
+        self.probe_passes: dict[int, HeadPass] = {}
         self.gradients: Tensors = {}
         self.coefficients: Tensors = {}
-        self.truth: Tensors = {}  # true gradients, only if the estimate is measured
+        self.true_gradients: Tensors = {}  # only if the estimate is measured
         self.measured: measures.Measures = {}
-        self.waiting: list[BlockPass] = []  # blocks whose estimates are postponed
+        self.postponed: list[BlockPass] = []  # blocks that still need their estimates
 
     def _check_nets(self) -> None:
         method = self.method
@@ -247,38 +251,38 @@ class _Estimation:
         names = sorted(set().union(*map(self.space.check, checked)))
         return tuple(f"per-sample gradients by torch.func: {name}" for name in names)
 
-    def followed(self) -> AbstractContextManager[None]:
-        """Return the context in which forward mode has to run; for the other mode, it does nothing."""
+    def enter_mode(self) -> AbstractContextManager[None]:
+        """Return the context that forward mode needs, or one that does nothing in the mode `projection`."""
         if self.method.mode != "forward_mode":
             return nullcontext()
-        is_whole = self.method.of_target.loss == "net"
-        return repeated.forward_mode_context(self.blocks, self.auxiliaries, self.inputs, rehearse=is_whole)
+        is_global = self.method.of_target.loss == "net"
+        return repeated_passes.forward_mode_context(self.blocks, self.auxiliaries, self.inputs, rehearse=is_global)
 
     def run(self, notes: tuple[str, ...]) -> Estimate:
         features = self.inputs
         chain = []
-        arriving = None
+        global_gradient = None
         for index in range(len(self.blocks)):
             chain.append(self._forward(index, features))
             features = chain[-1].outputs.detach()
             self.relay.pass_on(chain[-1], self.labels)
             if not self.is_chained:
-                self._with_heads(chain)
-                if len(chain) > self.method.of_target.uses_next:
+                self._run_heads(chain)
+                if len(chain) > 1 or not self.method.of_target.uses_next:
                     self._process_block(chain.pop(0), None)
         del features
         while chain:
             if self.is_chained:
-                self._with_heads(chain)
-            arriving = self._process_block(chain.pop(), arriving)
-        while self.waiting:
-            self._estimate(self.waiting.pop())
+                self._run_heads(chain)
+            global_gradient = self._process_block(chain.pop(), global_gradient)
+        while self.postponed:
+            self._estimate_block(self.postponed.pop())
         self.relay.complete(self.inputs, self.labels, self.gradients, self.coefficients)
-        losses, correct = _stack_losses(self.heads)
-        of_probes = _stack_losses(self.probed) if self.probed else ()
-        truth = {name: gradient for name, gradient in self.truth.items() if name in self.gradients}
-        self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, truth)
-        result = Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *of_probes)
+        losses, correct = _stack_losses(self.head_passes)
+        probe_results = _stack_losses(self.probe_passes) if self.probe_passes else ()
+        true_gradients = {name: gradient for name, gradient in self.true_gradients.items() if name in self.gradients}
+        self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, true_gradients)
+        result = Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *probe_results)
         result.cosines = self.cosines.compute_means() if self.cosines else {}
         return result
 
@@ -289,211 +293,241 @@ class _Estimation:
                 index,
                 self.blocks[index],
                 inputs,
-                chained=self.is_chained or self.hands_back,
-                update=self.update,
+                chained=self.is_chained or self.backpropagates_next_loss,
+                update=self.update_statistics,
                 precision=self.precision,
                 record_calls=self.space.needs_calls and not (self.is_exact or is_last),
                 keep_activations=is_last or not self.is_forward_only,
             )
 
-    def _process_block(self, step: BlockPass, arriving: Tensor | None) -> Tensor | None:
+    def _process_block(self, block_pass: BlockPass, global_gradient: Tensor | None) -> Tensor | None:
         """Process one block: find its target, and make its estimate or postpone it.
 
-        `arriving` is the gradient of the net's loss at the block's outputs; it is None for the last block, where it is
-        first computed, and if it is not propagated. Returns the same gradient at the block's inputs, or None.
+        `global_gradient` is that of the net's loss at the block's outputs. It is None for the last block, and if it is
+        not propagated. Returns the same gradient at the block's inputs, or None.
         """
         method = self.method
-        is_last = step.index == self.last
+        is_last = block_pass.index == self.last
         if not (method.trains_blocks or is_last):
             return None
         is_exact = is_last or self.is_exact
         if method.mode == "forward_mode" and not is_exact:
-            self._estimate(step)
+            self._estimate_block(block_pass)
             return None
         if self.is_chained:
-            step.whole = step.own if is_last else arriving
-        step.target = self._target(step)
+            block_pass.global_gradient = block_pass.local_gradient if is_last else global_gradient
+        block_pass.target = self._compute_target(block_pass)
         if is_exact:
-            self._keep(self._name("blocks", step), {} if step.is_cut_off else step.parameter_gradients(step.target))
+            self._store_gradients(
+                self._make_prefix("blocks", block_pass),
+                {} if block_pass.is_cut_off else block_pass.parameter_gradients(block_pass.target),
+            )
         else:
-            step.vectors = self.space.read(step, step.target)
-            if self.measure and step.whole is not None:
-                truth = step.parameter_gradients(step.whole)
-                self.truth |= {f"{self._name('blocks', step)}.{name}": gradient for name, gradient in truth.items()}
+            block_pass.vectors = self.space.to_vectors(block_pass, block_pass.target)
+            if self.measure and block_pass.global_gradient is not None:
+                true_gradients = block_pass.parameter_gradients(block_pass.global_gradient)
+                self.true_gradients |= {
+                    f"{self._make_prefix('blocks', block_pass)}.{name}": gradient
+                    for name, gradient in true_gradients.items()
+                }
             if self.is_chained and method.of_guess.source == "noise":
-                self.waiting.append(step)  # noise has to be drawn from the first block on
+                self.postponed.append(block_pass)  # noise has to be drawn from the first block on
             else:
-                self._estimate(step)
-        if step.whole is not None and step.upstream is None:
-            step.backpropagate(step.whole)
-        return step.upstream
+                self._estimate_block(block_pass)
+        if block_pass.global_gradient is not None and block_pass.input_gradient is None:
+            block_pass.backpropagate(block_pass.global_gradient)
+        return block_pass.input_gradient
 
-    def _target(self, step: BlockPass) -> Tensor:
-        """Return the target at a block's outputs, and note if none of the gradients that it uses arrives there."""
+    def _compute_target(self, block_pass: BlockPass) -> Tensor:
+        """Return the target at a block's outputs. Sets `is_cut_off` if none of its gradients reaches them."""
         target = self.method.of_target
-        if step.index == self.last:
-            step.is_cut_off = step.own is None
-            return _or_zeros(step.own, step)
-        given = ((step.whole, target.uses_net), (step.own, target.uses_heads), (step.of_next, target.uses_next))
-        step.is_cut_off = all(gradient is None for gradient, is_used in given if is_used)
-        gradients = [_or_zeros(gradient, step) if is_used else gradient for gradient, is_used in given]
-        computed = (
-            _call_apart(target.compute, *gradients) if is_users("target", target.name) else target.compute(*gradients)
+        if block_pass.index == self.last:
+            block_pass.is_cut_off = block_pass.local_gradient is None
+            return _or_zeros(block_pass.local_gradient, block_pass)
+        sources = (
+            (block_pass.global_gradient, target.uses_net),
+            (block_pass.local_gradient, target.uses_heads),
+            (block_pass.next_gradient, target.uses_next),
         )
-        return _check_like_outputs("target", self.method, computed, step)
+        block_pass.is_cut_off = all(gradient is None for gradient, is_used in sources if is_used)
+        gradients = [_or_zeros(gradient, block_pass) if is_used else gradient for gradient, is_used in sources]
+        computed = (
+            _call_on_copies(target.compute, *gradients)
+            if is_users("target", target.name)
+            else target.compute(*gradients)
+        )
+        return _check_like_outputs("target", self.method, computed, block_pass)
 
-    def _with_heads(self, chain: Sequence[BlockPass]) -> None:
+    def _run_heads(self, chain: Sequence[BlockPass]) -> None:
         """Compute the auxiliary losses of the last block in `chain`, and store the gradients that the method uses."""
-        step = chain[-1]
+        block_pass = chain[-1]
         method = self.method
-        index = step.index
-        is_last = step.index == self.last
-        batch = step.outputs, self.labels, self.loss
+        index = block_pass.index
+        is_last = block_pass.index == self.last
+        batch = block_pass.outputs, self.labels, self.loss
         if index < len(self.probes):
-            with TorchGenerators([step.outputs.device]).forked():
-                probed = passes.run_head(self.probes[index], *batch, gradient=False, train=True, update=self.update)
-            self.probed[index] = probed
-            self._keep(self._name("probes", step), probed.gradients)
+            with TorchGenerators([block_pass.outputs.device]).forked():
+                probed = passes.run_head(
+                    self.probes[index], *batch, gradient=False, train=True, update=self.update_statistics
+                )
+            self.probe_passes[index] = probed
+            self._store_gradients(self._make_prefix("probes", block_pass), probed.gradients)
         if isinstance(self.auxiliaries[index], passes.Absent):
             return
-        guessing = method.of_guess.source == "head" and not is_last
-        other = self.guess_auxiliaries[index] if guessing and self.guess_auxiliaries is not None else None
-        used = method.of_target.trains_heads or is_last or (guessing and other is None)
+        is_guessing = method.of_guess.source == "head" and not is_last
+        guess_net = self.guess_auxiliaries[index] if is_guessing and self.guess_auxiliaries is not None else None
+        needs_gradient = method.of_target.trains_heads or is_last or (is_guessing and guess_net is None)
         head_pass = passes.run_head(
             self.auxiliaries[index],
             *batch,
-            gradient=used,
+            gradient=needs_gradient,
             train=method.trains_auxiliaries or is_last,
-            update=self.update and used,
+            update=self.update_statistics and needs_gradient,
             error=is_last and method.of_guess.source == "error",
         )
-        self.heads[index] = replace(head_pass, output_gradient=None)  # which is freed with the block
-        step.own = head_pass.output_gradient
-        self._keep(self._name("auxiliaries", step), head_pass.gradients)
+        self.head_passes[index] = replace(head_pass, output_gradient=None)  # which is freed with the block
+        block_pass.local_gradient = head_pass.output_gradient
+        self._store_gradients(self._make_prefix("auxiliaries", block_pass), head_pass.gradients)
         if is_last:
-            self._keep("loss", head_pass.of_loss)
-        if other is None:
-            step.from_head = head_pass.output_gradient
+            self._store_gradients("loss", head_pass.loss_gradients)
+        if guess_net is None:
+            block_pass.guess_gradient = head_pass.output_gradient
         else:
-            step.from_head = passes.run_head(
-                other, *batch, gradient=True, train=False, update=self.update
+            block_pass.guess_gradient = passes.run_head(
+                guess_net, *batch, gradient=True, train=False, update=self.update_statistics
             ).output_gradient
-        if self.hands_back and step.inputs.requires_grad and step.own is not None:
-            [chain[-2].of_next] = step.backpropagate(step.own, [step.inputs])
+        if self.backpropagates_next_loss and block_pass.inputs.requires_grad and block_pass.local_gradient is not None:
+            [chain[-2].next_gradient] = block_pass.backpropagate(block_pass.local_gradient, [block_pass.inputs])
 
-    def _guesses(self, step: BlockPass) -> Iterator[dict[str, Vector]]:
+    def _group_guesses(self, block_pass: BlockPass) -> Iterator[dict[str, Vector]]:
         """Yield the guesses of one block, tangent by tangent. Tensors that share a coefficient are yielded together."""
         for _ in range(self.method.tangents):
-            guess = self._guess(step)
+            guess = self._make_guess(block_pass)
             if self.method.span:
-                yield {name: self._on_span(step, piece) for name, piece in guess}
+                yield {name: self._project_on_span(block_pass, piece) for name, piece in guess}
             elif not self.method.per_block:
                 yield from ({name: piece} for name, piece in guess)
-            elif together := dict(guess):  # empty if the block has no trainable parameters
-                yield together
+            elif group := dict(guess):  # empty if the block has no trainable parameters
+                yield group
 
-    def _guess(self, step: BlockPass) -> Iterable[tuple[str, Vector]]:
+    def _make_guess(self, block_pass: BlockPass) -> Iterable[tuple[str, Vector]]:
         """Return one guess as pairs (name, vector). Noise is only drawn when the pairs are iterated over."""
         guess = self.method.of_guess
-        outputs = step.outputs
+        outputs = block_pass.outputs
         if guess.source == "noise":
-            shapes = self.space.shapes(step).items()
+            shapes = self.space.shapes(block_pass).items()
             drawn = ((name, self.draw(shape, outputs.dtype, outputs.device)) for name, shape in shapes)
-            return ((name, check_shape("guess", guess.name, self._make_guess(step, z), z.shape)) for name, z in drawn)
-        if guess.source == "error":
-            computed = self._make_guess(step, self.heads[self.last].error)
-        else:
-            computed = self._make_guess(
-                step, _or_zeros(step.from_head, step) if guess.source == "head" else step.target
+            return (
+                (name, check_shape("guess", guess.name, self._apply_guess_function(block_pass, z), z.shape))
+                for name, z in drawn
             )
-        cotangent = _check_like_outputs("guess", self.method, computed, step)
-        if cotangent is step.target:
-            return step.vectors.items()
-        return self.space.read(step, cotangent).items()
+        if guess.source == "error":
+            computed = self._apply_guess_function(block_pass, self.head_passes[self.last].error)
+        else:
+            computed = self._apply_guess_function(
+                block_pass,
+                _or_zeros(block_pass.guess_gradient, block_pass) if guess.source == "head" else block_pass.target,
+            )
+        cotangent = _check_like_outputs("guess", self.method, computed, block_pass)
+        if cotangent is block_pass.target:
+            return block_pass.vectors.items()
+        return self.space.to_vectors(block_pass, cotangent).items()
 
-    def _make_guess(self, step: BlockPass, source: Tensor | None) -> Tensor:
+    def _apply_guess_function(self, block_pass: BlockPass, source: Tensor | None) -> Tensor:
         guess = self.method.of_guess
         if not guess.takes_block:
-            return source if guess.function is guesses.same else _call_apart(guess.function, source)
-        state = self.guess_states[step.index]
-        if not step.outputs.is_cpu:  # it may have been loaded on the CPU
-            state.update(tree_map_only(Tensor, lambda tensor: tensor.to(step.outputs.device), state))
-        block = guesses.Block(self.relay.offset + step.index, step.outputs.detach().clone(), state)
-        return _call_apart(guess.function, source, block)
+            return source if guess.function is guesses.same else _call_on_copies(guess.function, source)
+        state = self.guess_states[block_pass.index]
+        if not block_pass.outputs.is_cpu:  # it may have been loaded on the CPU
+            state.update(tree_map_only(Tensor, lambda tensor: tensor.to(block_pass.outputs.device), state))
+        block = guesses.Block(self.relay.offset + block_pass.index, block_pass.outputs.detach().clone(), state)
+        return _call_on_copies(guess.function, source, block)
 
-    def _on_span(self, step: BlockPass, guess: Tensor) -> Tensor:
+    def _project_on_span(self, block_pass: BlockPass, guess: Tensor) -> Tensor:
         """Return the projection of every sample's target on the span of the batch's guesses."""
         if self.method.mode == "projection":
-            return span.project(step.vectors["output"], guess, self.method.span_cutoff)
+            return span.project(block_pass.vectors["output"], guess, self.method.span_cutoff)
         return span.project(
-            lambda direction: self._directional_derivatives(step, {"output": direction}), guess, self.method.span_cutoff
+            lambda direction: self._differentiate_along(block_pass, {"output": direction}),
+            guess,
+            self.method.span_cutoff,
         )
 
-    def _estimate(self, step: BlockPass) -> None:
+    def _estimate_block(self, block_pass: BlockPass) -> None:
         """Make the estimate of one block: the mean over its guesses."""
         tangents = self.method.tangents
-        place = self._name("blocks", step)
+        prefix = self._make_prefix("blocks", block_pass)
         total: Tensors = {}
         coefficients: dict[str, list[Tensor]] = {}
         alignment = measures.Alignment(self.space)
-        for together in self._guesses(step):
-            c = self._coefficient(step, together)
-            for name, guess in together.items():
-                part = self.space.weigh(c, guess)
+        for group in self._group_guesses(block_pass):
+            factor = self._compute_coefficient(block_pass, group)
+            for name, guess in group.items():
+                part = self.space.weigh(factor, guess)
                 total[name] = total[name] + part if name in total else part
                 if self.measure and name not in coefficients:
-                    alignment.add(name, step.vectors[name], guess, c)
-                coefficients.setdefault(name, []).append(c)
+                    alignment.add(name, block_pass.vectors[name], guess, factor)
+                coefficients.setdefault(name, []).append(factor)
         if self.cosines:
             self.cosines.reduce_targets(self.space.per_sample)
         mean = {name: tensor / tangents for name, tensor in total.items()} if tangents > 1 else total
-        gradients = {} if step.is_cut_off else self.space.gradients(step, mean)
-        self._keep(place, gradients)
-        for name, several in coefficients.items():
-            self.coefficients[f"{place}.{name}"] = torch.stack(several) if tangents > 1 else several[0]
+        gradients = {} if block_pass.is_cut_off else self.space.gradients(block_pass, mean)
+        self._store_gradients(prefix, gradients)
+        for name, values in coefficients.items():
+            self.coefficients[f"{prefix}.{name}"] = torch.stack(values) if tangents > 1 else values[0]
         if self.measure:
-            truth = {name: self.truth[f"{place}.{name}"] for name in gradients if f"{place}.{name}" in self.truth}
-            self.measured |= alignment.measures(step.index) | measures.measure_error(step.index, gradients, truth)
+            true_gradients = {
+                name: self.true_gradients[f"{prefix}.{name}"]
+                for name in gradients
+                if f"{prefix}.{name}" in self.true_gradients
+            }
+            self.measured |= alignment.measures(block_pass.index) | measures.measure_error(
+                block_pass.index, gradients, true_gradients
+            )
 
-    def _coefficient(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
+    def _compute_coefficient(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return the coefficient that these guesses share."""
         if self.method.span or not self.method.of_guess.projected:
-            return step.outputs.new_ones(len(step.outputs) if self.space.per_sample else ())
-        is_formed = self.method.mode == "projection"
-        each = []
+            return block_pass.outputs.new_ones(len(block_pass.outputs) if self.space.per_sample else ())
+        has_target = self.method.mode == "projection"
+        by_tensor = []
         for name, guess in guesses.items():
-            others = [step.vectors[name]] if is_formed else []
-            each.append(self.space.inner(guess, others + [guess] * self.method.is_normalised))
-        products = [functools.reduce(operator.add, parts) for parts in zip(*each, strict=True)]
-        if not is_formed:
-            return coefficient(self._directional_derivatives(step, guesses), *products)
+            others = [block_pass.vectors[name]] if has_target else []
+            if self.method.is_normalised:
+                others.append(guess)
+            by_tensor.append(self.space.inner(guess, others))
+        products = [functools.reduce(operator.add, parts) for parts in zip(*by_tensor, strict=True)]
+        if not has_target:
+            return coefficient(self._differentiate_along(block_pass, guesses), *products)
         if self.cosines is not None and self.method.is_normalised and not self.space.needs_calls:
-            self.cosines.add(step.index, [step.vectors[name] for name in guesses], *products)
+            self.cosines.add(block_pass.index, [block_pass.vectors[name] for name in guesses], *products)
         return coefficient(*products)
 
-    def _directional_derivatives(self, step: BlockPass, guesses: dict[str, Vector]) -> Tensor:
+    def _differentiate_along(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return <T, G> by forward mode."""
-        end = {"head": step.index, "next": step.index + 1, "net": self.last}[str(self.method.of_target.loss)]
+        end = {"head": block_pass.index, "next": block_pass.index + 1, "net": self.last}[
+            str(self.method.of_target.loss)
+        ]
         if end == len(self.blocks):  # the loss is in a later stage
-            return self.relay.defer(step, self.space.moving(step, guesses))
-        tail = [*self.blocks[step.index + 1 : end + 1], self.auxiliaries[end]]
-        return forward_mode.directional_derivatives(step, tail, self.labels, self.space, guesses, loss=self.loss)
+            return self.relay.defer(block_pass, self.space.perturb(block_pass, guesses))
+        tail = [*self.blocks[block_pass.index + 1 : end + 1], self.auxiliaries[end]]
+        return forward_mode.directional_derivatives(block_pass, tail, self.labels, self.space, guesses, loss=self.loss)
 
-    def _name(self, part: str, step: BlockPass) -> str:
-        return f"{part}.{self.relay.offset + step.index}"
+    def _make_prefix(self, part: str, block_pass: BlockPass) -> str:
+        return f"{part}.{self.relay.offset + block_pass.index}"
 
-    def _keep(self, place: str, gradients: Tensors) -> None:
-        self.gradients |= {f"{place}.{name}": gradient for name, gradient in gradients.items()}
+    def _store_gradients(self, prefix: str, gradients: Tensors) -> None:
+        self.gradients |= {f"{prefix}.{name}": gradient for name, gradient in gradients.items()}
 
 
-def _call_apart(function: Callable[..., Any], *arguments: Any) -> Any:
-    """Call a user's function, which shares no tensor with the estimator."""
-    result = function(*(one.clone() if isinstance(one, Tensor) else one for one in arguments))
+def _call_on_copies(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a user's function with copies of the tensors, and return a copy of its result."""
+    result = function(*(argument.clone() if isinstance(argument, Tensor) else argument for argument in arguments))
     return result.detach().clone() if isinstance(result, Tensor) else result
 
 
-def _or_zeros(gradient: Tensor | None, step: BlockPass) -> Tensor:
-    return torch.zeros_like(step.outputs) if gradient is None else gradient
+def _or_zeros(gradient: Tensor | None, block_pass: BlockPass) -> Tensor:
+    return torch.zeros_like(block_pass.outputs) if gradient is None else gradient
 
 
 def _stack_losses(heads: dict[int, HeadPass]) -> tuple[Tensor, Tensor]:
@@ -504,10 +538,10 @@ def _stack_losses(heads: dict[int, HeadPass]) -> tuple[Tensor, Tensor]:
     return torch.stack([head.loss for head in ordered]), torch.stack([head.correct for head in ordered])
 
 
-def _check_like_outputs(kind: str, method: Method, made: Tensor, step: BlockPass) -> Tensor:
-    """Return what the function of a `target` or `guess` has made. Raise `SettingError` if it is no gradient."""
-    shape = step.outputs.shape
-    fits = isinstance(made, Tensor) and made.dim() == len(shape)
-    if fits and all(size in (1, wanted) for size, wanted in zip(made.shape, shape, strict=True)):
-        return made.expand(shape) if made.shape != shape else made
-    return check_shape(kind, getattr(method, kind), made, shape, "like the block's outputs, its function's result")
+def _check_like_outputs(kind: str, method: Method, result: Tensor, block_pass: BlockPass) -> Tensor:
+    """Broadcast a custom target or guess to the shape of the block's outputs, or raise `SettingError`."""
+    shape = block_pass.outputs.shape
+    fits = isinstance(result, Tensor) and result.dim() == len(shape)
+    if fits and all(size in (1, wanted) for size, wanted in zip(result.shape, shape, strict=True)):
+        return result.expand(shape) if result.shape != shape else result
+    return check_shape(kind, getattr(method, kind), result, shape, "like the block's outputs, its function's result")

@@ -18,14 +18,14 @@ from torch.func import jvp
 from torch.nn import functional
 
 from unlocked.errors import SettingError
-from unlocked.forward_gradient.derivatives import FewPasses
+from unlocked.forward_gradient.jvp_rules import JvpRules
 from unlocked.forward_gradient.losses import IGNORED
 from unlocked.forward_gradient.passes import (
     BlockPass,
     Loss,
-    auxiliary_loss,
+    cast_for,
+    compute_auxiliary_loss,
     frozen_statistics,
-    in_type_of,
     run,
     uses_batch_statistics,
 )
@@ -40,23 +40,23 @@ MEAN_LOSSES = (functional.cross_entropy, functional.mse_loss, functional.l1_loss
 
 def compute_jvp(function: Callable[[Any], Tensor], at: Any, along: Any) -> Tensor:
     """Return the Jacobian of `function` at the point `at`, times the direction `along`."""
-    with FewPasses():
+    with JvpRules():
         slope: Tensor = jvp(function, (at,), (along,))[1]
     return slope
 
 
-def per_sample_losses(loss: Loss, logits: Tensor, labels: Any) -> Tensor:
+def compute_sample_losses(loss: Loss, logits: Tensor, labels: Any) -> Tensor:
     """Return every sample's share of the loss, (N,), or the loss itself, (), if it is not one of `MEAN_LOSSES`."""
     if loss not in MEAN_LOSSES:
         return loss(logits, labels)
-    each: Tensor = loss(logits, labels, reduction="none")
-    classes = loss is functional.cross_entropy and not labels.is_floating_point()
-    counted = (labels != IGNORED).sum().clamp_min(1) if classes else each.numel()
-    return each.reshape(len(labels), -1).sum(1) / counted
+    unreduced: Tensor = loss(logits, labels, reduction="none")
+    has_classes = loss is functional.cross_entropy and not labels.is_floating_point()
+    count = (labels != IGNORED).sum().clamp_min(1) if has_classes else unreduced.numel()
+    return unreduced.reshape(len(labels), -1).sum(1) / count
 
 
 def directional_derivatives(
-    step: BlockPass,
+    block_pass: BlockPass,
     tail: Sequence[nn.Module],
     labels: Any,
     space: Space,
@@ -67,7 +67,7 @@ def directional_derivatives(
     """Return <T, G> as the derivative of the loss along the guesses G: (N,) in a per-sample space, else ().
 
     Args:
-        step: The forward pass of the block.
+        block_pass: The forward pass of the block.
         tail: Modules that map the block's outputs to logits: the later blocks and the classifier for the net's loss,
             the auxiliary net for the block's own loss, or the next block and its auxiliary net.
         labels: The labels, (N, ...).
@@ -78,26 +78,26 @@ def directional_derivatives(
     Raises:
         SettingError: If forward mode cannot differentiate one of the modules.
     """
-    modules = [step.block, *tail]
+    modules = [block_pass.block, *tail]
     _refuse_backward_hooks(modules)
     compares_samples = isinstance(tail[-1], Predsim)
-    one_pass = loss in MEAN_LOSSES and not compares_samples and not any(map(uses_batch_statistics, modules))
+    is_separable = loss in MEAN_LOSSES and not compares_samples and not any(map(uses_batch_statistics, modules))
     with torch.no_grad(), frozen_statistics(*modules):
-        moving = space.moving(step, guesses)
+        perturbation = space.perturb(block_pass, guesses)
 
-        def losses(moved: Any) -> Tensor:
-            features = moving.outputs(moved)
+        def compute_losses(moved: Any) -> Tensor:
+            features = perturbation.outputs(moved)
             for module in tail[:-1]:
                 features = run(module, features)
             if compares_samples:
-                return auxiliary_loss(tail[-1], features, labels, loss)[0]
-            features, converted = in_type_of(tail[-1], features, labels)
-            return per_sample_losses(loss, tail[-1](features), converted)
+                return compute_auxiliary_loss(tail[-1], features, labels, loss)[0]
+            features, converted = cast_for(tail[-1], features, labels)
+            return compute_sample_losses(loss, tail[-1](features), converted)
 
-        along = partial(compute_jvp, losses, moving.at)
-        if space.per_sample and not one_pass:
-            return vmap(lambda row: along(row).sum(), chunk_size=CHUNK)(torch.diag(moving.along))
-        return along(moving.along) if space.per_sample else along(moving.along).sum()
+        differentiate = partial(compute_jvp, compute_losses, perturbation.at)
+        if space.per_sample and not is_separable:
+            return vmap(lambda row: differentiate(row).sum(), chunk_size=CHUNK)(torch.diag(perturbation.along))
+        return differentiate(perturbation.along) if space.per_sample else differentiate(perturbation.along).sum()
 
 
 def _refuse_backward_hooks(modules: Sequence[nn.Module]) -> None:

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from unlocked.errors import SettingError, choose
-from unlocked.forward_gradient.targets import list_common_checks, with_look
+from unlocked.forward_gradient.targets import add_label_and_colour, list_common_checks
 from unlocked.registry import check
 
 if TYPE_CHECKING:
@@ -33,9 +33,9 @@ SOURCES = ("noise", "head", "target", "nothing", "error")
 DISTRIBUTIONS = ("gaussian", "rademacher")  # of noise; both have zero mean and unit covariance
 
 
-def same(given: Tensor) -> Tensor:
-    """Return what is `given`, unchanged."""
-    return given
+def same(source: Tensor) -> Tensor:
+    """Return the source of a guess unchanged."""
+    return source
 
 
 @dataclass(frozen=True)
@@ -90,7 +90,7 @@ class Guess:
 
 
 GUESSES: dict[str, Guess] = {}  # in order of registration
-SHIPPED: set[str] = set()  # built-in guesses; only others can be replaced, e.g. by running a notebook cell again
+BUILT_IN: set[str] = set()  # built-in guesses; only others can be replaced, e.g. by running a notebook cell again
 
 
 def register(guess: Guess) -> None:
@@ -107,14 +107,14 @@ def register(guess: Guess) -> None:
     check(
         "guess",
         guess.name,
-        SHIPPED or GUESSES,
+        BUILT_IN or GUESSES,
         *list_common_checks(guess),
         (source not in SOURCES, f"needs as source one of {', '.join(SOURCES)}, not {source!r}"),
         (source != "head" and has_nets, f"comes from {source}: it has no auxiliary nets to train or redraw"),
         (source == "error" and not guess.takes_block, "comes from the error: it needs takes_block=True"),
         (guess.trains_heads and guess.redrawn, "cannot both train its auxiliary nets and redraw them"),
     )
-    GUESSES[guess.name] = with_look("guess", guess)
+    GUESSES[guess.name] = add_label_and_colour("guess", guess)
 
 
 names = GUESSES.keys
@@ -126,7 +126,7 @@ register(Guess("ntk", "NTK", "#0072B2", "head", redrawn=True))
 register(Guess("fixed_ntk", "fixed NTK", "#56B4E9", "head"))
 register(Guess("global", "itself", "#000000", "target", only_with="global"))
 register(Guess("frozen", "frozen blocks", "#999999", "nothing", only_with="global"))
-SHIPPED.update(GUESSES)
+BUILT_IN.update(GUESSES)
 
 
 def noise(distribution: str = "gaussian", generator: torch.Generator | None = None) -> Draw:

@@ -36,7 +36,7 @@ class SpreadOverTokens(Spread):
         padding = _find_padding(inputs, attention_mask, src_key_padding_mask)
         if padding is None:
             return super().forward(inputs)
-        variance = _average((inputs - _average(inputs, padding).unsqueeze(1)).square(), padding)
+        variance = _average_tokens((inputs - _average_tokens(inputs, padding).unsqueeze(1)).square(), padding)
         return variance.clamp_min(torch.finfo(variance.dtype).tiny).sqrt()
 
 
@@ -50,10 +50,10 @@ class MeanOverTokens(nn.Module):
         self, inputs: Tensor, attention_mask: Tensor | None = None, src_key_padding_mask: Tensor | None = None
     ) -> Tensor:
         padding = _find_padding(inputs, attention_mask, src_key_padding_mask)
-        return inputs.mean(1) if padding is None else _average(inputs, padding)
+        return inputs.mean(1) if padding is None else _average_tokens(inputs, padding)
 
 
-def _average(inputs: Tensor, padding: Tensor) -> Tensor:
+def _average_tokens(inputs: Tensor, padding: Tensor) -> Tensor:
     return inputs.masked_fill(padding, 0).sum(1) / (~padding).sum(1).clamp_min(1)
 
 
@@ -85,28 +85,28 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor | None = None, **side: An
         SettingError: If a block does not return one tensor.
     """
     inputs, side = side_inputs.separate_inputs(blocks[0], inputs, side | {"labels": None})
-    known = [(module, {**module._buffers}) for block in blocks for module in block.modules()]
-    tensors = [tensor for _, buffers in known for tensor in buffers.values() if tensor is not None]
-    values = [
+    saved_buffers = [(module, {**module._buffers}) for block in blocks for module in block.modules()]
+    tensors = [tensor for _, buffers in saved_buffers for tensor in buffers.values() if tensor is not None]
+    saved_values = [
         (tensor, tensor._version, tensor.clone())
         for tensor in tensors
         if not (is_lazy(tensor) or tensor.is_inference())
     ]
-    lazy = [module for module, buffers in known if is_lazy(buffers.get("running_mean"))]
+    lazy_modules = [module for module, buffers in saved_buffers if is_lazy(buffers.get("running_mean"))]
     with TorchGenerators([inputs.device]).forked(), side_inputs.passing(side, blocks):
         sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
-    for module, buffers in known:
+    for module, buffers in saved_buffers:
         module._buffers.update(buffers)
-    for tensor, version, value in values:
+    for tensor, version, value in saved_values:
         if tensor._version != version:
             tensor.copy_(value)
-    for module in lazy:
+    for module in lazy_modules:
         module.reset_running_stats()
     return [_mark_signal(shape, blocks[: index + 1]) for index, shape in enumerate(sample_shapes)]
 
 
 def _mark_signal(shape: Shape, blocks: Sequence[nn.Module]) -> Shape:
-    """Return the shape as a `Signal` if it has the channels of a `Conv1d` that is the last of the blocks' layers."""
+    """Return the shape as a `Signal` if the blocks' last layer with weights is a `Conv1d` with these channels."""
     layers = [layer for block in blocks for layer in block.modules() if isinstance(layer, (nn.Conv1d, nn.Linear))]
     is_signal = len(shape) == 2 and layers and getattr(layers[-1], "out_channels", None) == shape[0]
     return Signal(shape) if is_signal else shape
@@ -124,7 +124,7 @@ def linear(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
     Returns:
         One auxiliary net per shape.
     """
-    return [_head("linear", shape, classes) for shape in shapes]
+    return [_build_head("linear", shape, classes) for shape in shapes]
 
 
 def per_token(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
@@ -156,7 +156,7 @@ def cnn(shapes: Sequence[Shape], classes: int, hidden: int = 32) -> list[nn.Modu
     Raises:
         SettingError: If a shape is not (channels, height, width).
     """
-    return [_head("cnn", shape, classes, hidden) for shape in shapes]
+    return [_build_head("cnn", shape, classes, hidden) for shape in shapes]
 
 
 def mlp(shapes: Sequence[Shape], classes: int, hidden: int = 1024) -> list[nn.Module]:
@@ -172,7 +172,7 @@ def mlp(shapes: Sequence[Shape], classes: int, hidden: int = 1024) -> list[nn.Mo
     Returns:
         One auxiliary net per shape.
     """
-    return [_head("mlp", shape, classes, hidden) for shape in shapes]
+    return [_build_head("mlp", shape, classes, hidden) for shape in shapes]
 
 
 def predsim(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
@@ -189,25 +189,27 @@ def predsim(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
     Returns:
         One auxiliary net per shape.
     """
-    return [_predsim(shape, classes) for shape in shapes]
+    return [_build_predsim(shape, classes) for shape in shapes]
 
 
-def _predsim(shape: Shape, classes: int) -> nn.Module:
+def _build_predsim(shape: Shape, classes: int) -> nn.Module:
     if len(shape) == 3:
         return for_maps(shape[0], shape[1:], classes)
-    classifier = _head("linear", shape, classes)
+    classifier = _build_head("linear", shape, classes)
     embedding = nn.Linear(shape[-1], shape[-1], bias=False)
     return Predsim(nn.Sequential(embedding, SpreadOverTokens()) if len(shape) == 2 else embedding, classifier)
 
 
-def _head(name: str, shape: Shape, classes: int, hidden: int = 0) -> nn.Module:
+def _build_head(name: str, shape: Shape, classes: int, hidden: int = 0) -> nn.Module:
     if len(shape) == 1 and name != "cnn":
         return nn.Linear(*shape, classes) if name == "linear" else dense(*shape, hidden, hidden, hidden, classes)
     if isinstance(shape, Signal) and name != "cnn":
-        return nn.Sequential(nn.AdaptiveAvgPool1d(1), nn.Flatten(), _head(name, shape[:1], classes, hidden))
+        return nn.Sequential(nn.AdaptiveAvgPool1d(1), nn.Flatten(), _build_head(name, shape[:1], classes, hidden))
     if len(shape) == 2 and name != "cnn":
-        return nn.Sequential(nn.LayerNorm(shape[1]), MeanOverTokens(), _head(name, shape[1:], classes, hidden))
+        return nn.Sequential(nn.LayerNorm(shape[1]), MeanOverTokens(), _build_head(name, shape[1:], classes, hidden))
     if len(shape) != 3:
-        right = "must be (channels, height, width)" + ", (tokens, features) or (features,)" * (name != "cnn")
+        right = "must be (channels, height, width)"
+        if name != "cnn":
+            right += ", (tokens, features) or (features,)"
         raise SettingError("shape", tuple(shape), right)
     return auxiliary.build(name, channels=shape[0], classes=classes, hidden=hidden, norm="batch")

@@ -21,11 +21,11 @@ QUANTILES = (0.1, 0.5, 0.9)
 
 
 def compare(target: Tensor, guess: Tensor) -> dict[str, Tensor]:
-    """Compare two tensors of the same shape (N, ...) row by row. Returns the measures of `from_products`, (N,) each."""
+    """Compare two tensors of the same shape (N, ...) row by row, by `measure_from_products`: (N,) for each metric."""
     target = upcast(target.flatten(1))
     guess = upcast(guess.flatten(1))
     squares = [(tensor * tensor).sum(1) for tensor in (target, guess, target - guess)]
-    return from_products((target * guess).sum(1), *squares)
+    return measure_from_products((target * guess).sum(1), *squares)
 
 
 def compute_cosine(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
@@ -34,7 +34,7 @@ def compute_cosine(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
     return product / target_norm / guess_norm
 
 
-def from_products(product: Tensor, target: Tensor, guess: Tensor, difference: Tensor) -> dict[str, Tensor]:
+def measure_from_products(product: Tensor, target: Tensor, guess: Tensor, difference: Tensor) -> dict[str, Tensor]:
     """Return measures of target T and guess G from <T, G>, ‖T‖², ‖G‖² and ‖T - G‖², each (N,) with one entry per row.
 
     `norm_ratio` and `relative_distance` are divided by the norm of the target, and are NaN if that is zero.
@@ -42,13 +42,13 @@ def from_products(product: Tensor, target: Tensor, guess: Tensor, difference: Te
     target_norm = target.sqrt()
     guess_norm = guess.sqrt()
     distance = difference.sqrt()
-    by_target = torch.where(target_norm > 0, target_norm, torch.nan)
+    divisor = torch.where(target_norm > 0, target_norm, torch.nan)
     return {
         "scalar_product": product,
         "cosine": compute_cosine(product, target, guess),
         "distance": distance,
-        "relative_distance": distance / by_target,
-        "norm_ratio": guess_norm / by_target,
+        "relative_distance": distance / divisor,
+        "norm_ratio": guess_norm / divisor,
         "target_norm": target_norm,
         "guess_norm": guess_norm,
     }
@@ -79,8 +79,8 @@ class Cosines:
         elif groups:
             norms = iter(torch._foreach_norm([target for group in groups for target in group]))
             for group in groups:
-                own = [next(norms) for _ in group]
-                self._norms.append(vector_norm(torch.stack(own)) if len(own) > 1 else own[0])
+                group_norms = [next(norms) for _ in group]
+                self._norms.append(vector_norm(torch.stack(group_norms)) if len(group_norms) > 1 else group_norms[0])
 
     def compute_means(self) -> dict[int, Tensor]:
         """Return the mean cosine of each block over its coefficients."""
@@ -89,7 +89,10 @@ class Cosines:
         norms = torch.stack(self._norms)
         cosines = compute_cosine(torch.stack(self._products), norms * norms, torch.stack(self._squares))
         counts = Counter(self._blocks)
-        return {block: own.mean() for block, own in zip(counts, cosines.split([*counts.values()]), strict=True)}
+        return {
+            block: block_cosines.mean()
+            for block, block_cosines in zip(counts, cosines.split([*counts.values()]), strict=True)
+        }
 
 
 class Alignment:
@@ -98,11 +101,11 @@ class Alignment:
     If coefficients are per sample, each sample is compared separately, else the whole batch at once. `measures`
     returns:
 
-    - The metrics of `from_products` with all tensors joined, as means over samples, and the mean `coefficient`.
+    - The metrics of `measure_from_products` with all tensors joined, as means over samples, and the mean `coefficient`.
     - `cosine/<tensor>`, `norm_ratio/<tensor>` and `coefficient/<tensor>`: the same for each tensor, if there are
       several.
     - `coefficient_q10`, `norm_ratio_q50` and so on: quantiles over samples and tensors.
-    - `summed_<metric>`, only with coefficients per sample: the metrics of `from_products` for the sums over samples.
+    - `summed_<metric>`, only with coefficients per sample: the first metrics again, for the sums over samples.
     """
 
     def __init__(self, space: Space) -> None:
@@ -114,33 +117,35 @@ class Alignment:
     def add(self, name: str, target: Vector, guess: Vector, coefficient: Tensor) -> None:
         """Add target and guess of one tensor, and the coefficient computed from them."""
         product, square = self.space.inner(guess, [target, guess])
-        [length] = self.space.inner(target, [target])
-        self.rows[name] = upcast(_products(product, length, square))
+        [target_square] = self.space.inner(target, [target])
+        self.rows[name] = upcast(_stack_products(product, target_square, square))
         self.coefficients[name] = upcast(coefficient)
         if self.space.per_sample:
             left, right = (
-                upcast(self.space.summed(tensor, torch.ones_like(coefficient))) for tensor in (target, guess)
+                upcast(self.space.sum_samples(tensor, torch.ones_like(coefficient))) for tensor in (target, guess)
             )
-            self.sums[name] = _products((left * right).sum(), (left * left).sum(), (right * right).sum())
+            self.sums[name] = _stack_products((left * right).sum(), (left * left).sum(), (right * right).sum())
 
     def measures(self, block: int) -> Measures:
         """Return all metrics, keyed by (metric, block); none if the block has no vectors."""
         if not self.rows:
             return {}
-        each = {name: from_products(*products) for name, products in self.rows.items()}
-        metrics = {metric: values.nanmean() for metric, values in from_products(*sum(self.rows.values())).items()}
-        for name, compared in each.items() if len(each) > 1 else ():
+        by_tensor = {name: measure_from_products(*products) for name, products in self.rows.items()}
+        metrics = {
+            metric: values.nanmean() for metric, values in measure_from_products(*sum(self.rows.values())).items()
+        }
+        for name, compared in by_tensor.items() if len(by_tensor) > 1 else ():
             metrics |= {f"{metric}/{name}": compared[metric].nanmean() for metric in ("cosine", "norm_ratio")}
             metrics[f"coefficient/{name}"] = self.coefficients[name].mean()
         if self.sums:
-            summed = from_products(*sum(self.sums.values()))
+            summed = measure_from_products(*sum(self.sums.values()))
             metrics |= {f"summed_{metric}": values.squeeze() for metric, values in summed.items()}
-        every = torch.cat([value.flatten() for value in self.coefficients.values()])
-        metrics["coefficient"] = every.mean()
-        ratios = torch.cat([compared["norm_ratio"] for compared in each.values()])
-        for metric, values in (("coefficient", every), ("norm_ratio", ratios)):
+        coefficients = torch.cat([value.flatten() for value in self.coefficients.values()])
+        metrics["coefficient"] = coefficients.mean()
+        ratios = torch.cat([compared["norm_ratio"] for compared in by_tensor.values()])
+        for metric, values in (("coefficient", coefficients), ("norm_ratio", ratios)):
             metrics |= {f"{metric}_q{round(100 * q)}": values.nanquantile(q) for q in QUANTILES}
-        return _floats(metrics, block)
+        return _to_floats(metrics, block)
 
 
 def measure_error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[str, Tensor]) -> Measures:
@@ -162,13 +167,13 @@ def measure_error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[
         "estimate_norm_ratio": compared["norm_ratio"],
     }
     for name in gradient if block != ALL_BLOCKS else ():
-        one = compare(*(side[name].to_dense().reshape(1, -1) for side in (gradient, estimate)))
-        metrics[f"estimate_cosine/{name}"] = one["cosine"]
-    return _floats(metrics, block)
+        compared = compare(*(side[name].to_dense().reshape(1, -1) for side in (gradient, estimate)))
+        metrics[f"estimate_cosine/{name}"] = compared["cosine"]
+    return _to_floats(metrics, block)
 
 
-def _products(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
-    """Stack the arguments of `from_products` as (4, N).
+def _stack_products(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
+    """Stack the arguments of `measure_from_products` as (4, N).
 
     ‖T - G‖² follows from the other three. These are computed in the same way, so for G = T it is exactly 0.
     """
@@ -176,7 +181,7 @@ def _products(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
     return torch.stack([values.reshape(-1) for values in (product, target, guess, difference)])
 
 
-def _floats(found: Mapping[str, Tensor], block: int) -> Measures:
+def _to_floats(metrics: Mapping[str, Tensor], block: int) -> Measures:
     """Convert values to floats keyed by (metric, block). Drops infinite values and NaN, e.g. ratios to a zero norm."""
-    values = torch.stack([value.reshape(()) for value in found.values()]).tolist()
-    return {(name, block): value for name, value in zip(found, values, strict=True) if abs(value) < float("inf")}
+    values = torch.stack([value.reshape(()) for value in metrics.values()]).tolist()
+    return {(name, block): value for name, value in zip(metrics, values, strict=True) if abs(value) < float("inf")}

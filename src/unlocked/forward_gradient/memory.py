@@ -12,34 +12,34 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_iter
 
 
-class _Account(TorchDispatchMode):
+class _StorageCounter(TorchDispatchMode):
     """Adds up the storages that operations create, and subtracts each when it is freed."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.now = self.peak = 0
-        self.known: set[int] = set()
+        self.current = self.peak = 0
+        self.tracked: set[int] = set()
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         # inputs that existed before are never counted, even if the operation changes or returns them
-        self._know((args, kwargs), counted=False)
+        self._track((args, kwargs), counted=False)
         result = func(*args, **(kwargs or {}))
-        self._know(result, counted=True)
+        self._track(result, counted=True)
         return result
 
-    def _know(self, tree: Any, counted: bool) -> None:
+    def _track(self, tree: Any, counted: bool) -> None:
         for storage in (tensor.untyped_storage() for tensor in tree_iter(tree) if isinstance(tensor, Tensor)):
             key = storage._cdata
-            size = storage.nbytes() * counted
-            if key not in self.known:
-                self.known.add(key)
-                self.now += size
-                self.peak = max(self.peak, self.now)
+            size = storage.nbytes() if counted else 0
+            if key not in self.tracked:
+                self.tracked.add(key)
+                self.current += size
+                self.peak = max(self.peak, self.current)
                 weakref.finalize(storage, self._free, key, size)
 
     def _free(self, key: int, size: int) -> None:
-        self.known.discard(key)
-        self.now -= size
+        self.tracked.discard(key)
+        self.current -= size
 
 
 def peak_bytes(compute: Callable[[], object], device: str = "cpu") -> int:
@@ -48,9 +48,9 @@ def peak_bytes(compute: Callable[[], object], device: str = "cpu") -> int:
     If `device` is a CPU, this counts the storages of tensors; on a GPU, the memory that torch allocates.
     """
     if not device.startswith("cuda"):
-        with _Account() as account:
+        with _StorageCounter() as counter:
             compute()
-        return account.peak
+        return counter.peak
     torch.cuda.synchronize(device)
     before = torch.cuda.memory_allocated(device)
     torch.cuda.reset_peak_memory_stats(device)

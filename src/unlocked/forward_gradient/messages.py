@@ -30,31 +30,31 @@ from torch.utils._pytree import tree_map_only
 from unlocked.errors import MachineError
 
 _TAG = 0x5747  # keeps these messages apart from the script's own
-_PER_BATCH = 2  # messages: the batch itself, and the activations
-_LOOKS = 4  # at the progress, per timeout
-_SETTLING = 1.0  # seconds in which a stage that has failed writes its note
+_MESSAGES_PER_BATCH = 2  # the batch itself, and the activations
+_POLLS_PER_TIMEOUT = 4  # of the progress counter
+_GRACE_SECONDS = 1.0  # in which a stage that has failed writes its note
 _FOREVER = timedelta(days=365)  # gloo closes its connections after a timeout of its own
 
 
-class _Lane(Thread):
+class _WaitingThread(Thread):
     """Runs functions that wait for gloo, in order. A daemon, so that a stage that is not closed lets its process end.
 
     Attributes:
         outcomes: What each function has returned, or the `RuntimeError` that it has raised.
-        under_way: The number of functions whose outcomes have not been taken.
+        pending: The number of functions whose outcomes have not been taken.
         has_ended: Whether it has read a message after which there may be no other.
     """
 
     def __init__(self) -> None:
         super().__init__(daemon=True)
         self.outcomes: SimpleQueue[Any] = SimpleQueue()
-        self.under_way = 0
+        self.pending = 0
         self.has_ended = False
         self._functions: SimpleQueue[Callable[[], Any] | None] = SimpleQueue()
         self.start()
 
     def submit(self, function: Callable[[], Any]) -> None:
-        self.under_way += 1
+        self.pending += 1
         self._functions.put(function)
 
     def run(self) -> None:
@@ -67,7 +67,7 @@ class _Lane(Thread):
     def stop(self) -> None:
         """Wait for the end of the thread: if gloo woke it while the interpreter ends, the process would abort."""
         self._functions.put(None)
-        self.join(_SETTLING)
+        self.join(_GRACE_SECONDS)
 
 
 class Messages:
@@ -84,9 +84,9 @@ class Messages:
         self._store = dist.distributed_c10d._get_process_group_store(group)
         self._queue = queue
         self._timeout = timeout
-        self._noted_at = time.monotonic()
-        self._sending: dict[int, _Lane] = defaultdict(_Lane)
-        self._reading: dict[int, _Lane] = defaultdict(_Lane)
+        self._progress_noted_at = time.monotonic()
+        self._senders: dict[int, _WaitingThread] = defaultdict(_WaitingThread)
+        self._readers: dict[int, _WaitingThread] = defaultdict(_WaitingThread)
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Messages:
         return self
@@ -98,23 +98,23 @@ class Messages:
         """Queue a copy of the content, after waiting for room in the queue."""
         torch.save((kind, tree_map_only(Tensor, _compact, content)), file := io.BytesIO())
         body = torch.frombuffer(file.getbuffer(), dtype=torch.uint8)
-        head = torch.tensor([len(body), kind in ("start", "close")])  # after these, there may be no other message
-        with self._blaming(peer):
-            self._drain(peer, _PER_BATCH * self._queue - 1)
-            works = [self._group.send([part], peer, _TAG) for part in (head, body)]
-            self._sending[peer].submit(lambda: [work.wait(_FOREVER) for work in works])
+        header = torch.tensor([len(body), kind in ("start", "close")])  # after these, there may be no other message
+        with self._reporting_failure(peer):
+            self._drain(peer, _MESSAGES_PER_BATCH * self._queue - 1)
+            works = [self._group.send([part], peer, _TAG) for part in (header, body)]
+            self._senders[peer].submit(lambda: [work.wait(_FOREVER) for work in works])
 
-    def _drain(self, peer: int, left: int) -> None:
-        while self._sending[peer].under_way > left:
-            self._wait(self._sending[peer])
+    def _drain(self, peer: int, most_pending: int) -> None:
+        while self._senders[peer].pending > most_pending:
+            self._wait(self._senders[peer])
 
     def receive(self, peer: int, *kinds: str, device: torch.device | str = "cpu") -> tuple[str, Any]:
         """Return kind and content of a stage's next message, which must be of one of these `kinds`."""
-        with self._blaming(peer):
+        with self._reporting_failure(peer):
             self._read_ahead(peer)
-            body, is_final = self._wait(self._reading[peer])
+            body, is_final = self._wait(self._readers[peer])
             if is_final:
-                self._reading.pop(peer).stop()
+                self._readers.pop(peer).stop()
             else:
                 self._read_ahead(peer)
         kind, content = torch.load(io.BytesIO(body.numpy()), map_location=device, weights_only=False)
@@ -125,29 +125,29 @@ class Messages:
         return kind, content
 
     def _read_ahead(self, peer: int) -> None:
-        lane = self._reading[peer]
-        while lane.under_way < _PER_BATCH:
-            lane.submit(partial(self._read, peer, lane))
+        thread = self._readers[peer]
+        while thread.pending < _MESSAGES_PER_BATCH:
+            thread.submit(partial(self._read, peer, thread))
 
-    def _read(self, peer: int, lane: _Lane) -> tuple[Tensor, bool]:
+    def _read(self, peer: int, thread: _WaitingThread) -> tuple[Tensor, bool]:
         """Return the bytes of the next message, and whether it may be the last."""
-        head = torch.empty(2, dtype=torch.long)
-        self._group.recv([head], peer, _TAG).wait(_FOREVER)
-        body = torch.empty(int(head[0]), dtype=torch.uint8)
+        header = torch.empty(2, dtype=torch.long)
+        self._group.recv([header], peer, _TAG).wait(_FOREVER)
+        body = torch.empty(int(header[0]), dtype=torch.uint8)
         self._group.recv([body], peer, _TAG).wait(_FOREVER)
-        lane.has_ended = bool(head[1])
-        return body, lane.has_ended
+        thread.has_ended = bool(header[1])
+        return body, thread.has_ended
 
-    def _wait(self, lane: _Lane) -> Any:
-        """Return the lane's next outcome. Raises `RuntimeError` if that is one, or if no stage makes progress."""
-        progress: deque[int] = deque(maxlen=_LOOKS + 2)  # a stage notes its progress up to one look late
+    def _wait(self, thread: _WaitingThread) -> Any:
+        """Return the thread's next result. Raises its `RuntimeError`, or one if no stage makes progress."""
+        progress: deque[int] = deque(maxlen=_POLLS_PER_TIMEOUT + 2)  # a stage notes its progress up to one poll late
         while len(progress) != progress.maxlen or progress[0] != progress[-1]:
             try:
-                outcome = lane.outcomes.get(timeout=self._timeout / _LOOKS)
+                outcome = thread.outcomes.get(timeout=self._timeout / _POLLS_PER_TIMEOUT)
             except Empty:
                 progress.append(self._store.add("stages/progress", 0))
                 continue
-            lane.under_way -= 1
+            thread.pending -= 1
             if isinstance(outcome, RuntimeError):
                 raise outcome
             return outcome
@@ -160,45 +160,45 @@ class Messages:
             self.send(peer, kind, content)
         contents = {peer: self.receive(peer, kind)[1] for peer in peers}
         for peer in peers:
-            with self._blaming(peer):
+            with self._reporting_failure(peer):
                 self._drain(peer, 0)
-            self._sending.pop(peer).stop()
+            self._senders.pop(peer).stop()
         return [contents.get(stage, content) for stage in range(self.size)]
 
     @contextmanager
-    def _blaming(self, peer: int) -> Iterator[None]:
+    def _reporting_failure(self, peer: int) -> Iterator[None]:
         if not self.is_open:
             raise MachineError(f"stage {self.rank} is closed")
-        if time.monotonic() > self._noted_at + self._timeout / _LOOKS:
-            self._noted_at = time.monotonic()
+        if time.monotonic() > self._progress_noted_at + self._timeout / _POLLS_PER_TIMEOUT:
+            self._progress_noted_at = time.monotonic()
             with suppress(RuntimeError):  # rank 0, which may hold the store, can be the first to close
                 self._store.add("stages/progress", 1)
         try:
             yield
         except RuntimeError:
-            self._hang_up(str(peer))
+            self._disconnect(str(peer))
             line = self._find_cause(peer)
-            self._leave()
+            self._wait_for_readers()
             raise MachineError(line) from None
 
     def abort(self, reason: str) -> None:
         """End the other stages, which give this reason."""
         if self.is_open:
-            self._hang_up(f"stage {self.rank} has failed: {reason}")
-            self._leave()
+            self._disconnect(f"stage {self.rank} has failed: {reason}")
+            self._wait_for_readers()
 
-    def _hang_up(self, note: str) -> None:
+    def _disconnect(self, note: str) -> None:
         self.is_open = False
         with suppress(RuntimeError):
             self._store.set(f"stages/{self.rank}", note)
         for peer in {*range(self.size)} - {self.rank}:
             with suppress(RuntimeError):  # gloo closes its connections after a timeout, which wakes the other stages
                 self._group.recv([torch.empty(1)], peer, _TAG + 1).wait(timedelta(milliseconds=1))
-        for lane in (*self._sending.values(), *self._reading.values()):
-            lane.stop()
+        for thread in (*self._senders.values(), *self._readers.values()):
+            thread.stop()
 
     def _find_cause(self, stage: int) -> str:
-        time.sleep(_SETTLING)
+        time.sleep(_GRACE_SECONDS)
         try:
             for _ in range(self.size):
                 if not self._store.check([f"stages/{stage}"]):
@@ -210,9 +210,9 @@ class Messages:
             stage = 0 if dist.get_global_rank(self._group, 0) == 0 else stage
         return f"stage {stage} has died, or has not answered for {self._timeout:g} s"
 
-    def _leave(self) -> None:
+    def _wait_for_readers(self) -> None:
         """Keep rank 0, which may hold the store, until the stages that live have read the notes."""
-        end = time.monotonic() + min(self._timeout / 2, 5 * _SETTLING)
+        end = time.monotonic() + min(self._timeout / 2, 5 * _GRACE_SECONDS)
         with suppress(RuntimeError):
             self._store.add("stages/left", 1)
             while dist.get_rank() == 0 and self._store.add("stages/left", 0) < self.size and time.monotonic() < end:
@@ -220,5 +220,5 @@ class Messages:
 
 
 def _compact(tensor: Tensor) -> Tensor:
-    """Return a tensor without a graph, and without the rest of the memory of which it is a view."""
+    """Detach a tensor, and copy it if it is a view of a larger storage, which would be pickled whole."""
     return tensor.detach() if tensor.untyped_storage().nbytes() <= tensor.nbytes else tensor.detach().clone()

@@ -74,9 +74,11 @@ class Method(Settings):
     span_cutoff: str = setting("rounding", "which directions the span loses", names=CUTOFFS)
 
     def check(self) -> None:
-        only = self.of_guess.only_with
+        only_target = self.of_guess.only_with
         source = self.of_guess.source
-        self.refuse_unless(only in (None, self.target), "guess", f"requires target = {only!r}, not {self.target!r}")
+        self.refuse_unless(
+            only_target in (None, self.target), "guess", f"requires target = {only_target!r}, not {self.target!r}"
+        )
         right = f"must be 1 with guess = {self.guess}; several need guess = random"
         self.refuse_unless(self.tangents == 1 or source == "noise", "tangents", right)
         right = "needs space = weight and averaged = true: else a block has one tensor, or a coefficient per sample"

@@ -18,7 +18,7 @@ from torch.nn.functional import cross_entropy
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, side_inputs
-from unlocked.forward_gradient.accumulate import count_wrappers, is_averaged, with_gradients, without_hooks
+from unlocked.forward_gradient.accumulate import attach_gradients, count_wrappers, is_in_ddp, without_hooks
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
 from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.measures import Measures
@@ -79,7 +79,7 @@ class ForwardGradient(nn.Module):
 
     noise: guesses.Draw | None = None  # see `estimate`
     relay = Relay()
-    _alone_at: int | None = None  # `count_wrappers()` when no DistributedDataParallel was found around this net
+    _ddp_checked_at: int | None = None  # `count_wrappers()` when no DistributedDataParallel was found around this net
 
     def __init__(
         self,
@@ -96,36 +96,36 @@ class ForwardGradient(nn.Module):
         check_one_per_block("auxiliaries", auxiliaries, blocks)
         self.blocks = nn.ModuleList(blocks)
         self.auxiliaries = nn.ModuleList(fill_absent(auxiliaries))
-        *local, classifier = self._with_classifier(self.auxiliaries)
-        drawn = nn.ModuleList(local if method.of_guess.redrawn else ())
-        is_shared = not {*self.blocks.parameters(), *classifier.parameters()}.isdisjoint(drawn.parameters())
-        needs_own = method.has_guess_nets or is_shared
-        guess_nets = copy.deepcopy(self.auxiliaries).requires_grad_(False) if needs_own else None
+        *local, classifier = self._pad_with_classifier(self.auxiliaries)
+        redrawn = nn.ModuleList(local if method.of_guess.redrawn else ())
+        is_shared = not {*self.blocks.parameters(), *classifier.parameters()}.isdisjoint(redrawn.parameters())
+        needs_guess_nets = method.has_guess_nets or is_shared
+        guess_nets = copy.deepcopy(self.auxiliaries).requires_grad_(False) if needs_guess_nets else None
         self.guess_auxiliaries = guess_nets
         self.method = method
         self.loss = loss
         self.noise = noise
         self.last: Estimate | None = None
-        self._seen: dict[Any, Any] = {}  # the first states of the auxiliary nets, by those of the blocks
-        given = nn.ModuleList(probes)
-        check_probes(given, blocks)
-        if not {*self.parameters()}.isdisjoint(given.parameters()):
+        self._auxiliary_states: dict[Any, Any] = {}  # checksums, keyed by those of the blocks
+        probe_list = nn.ModuleList(probes)
+        check_probes(probe_list, blocks)
+        if not {*self.parameters()}.isdisjoint(probe_list.parameters()):
             raise SettingError("probes", "shared", "must have parameters of their own, or they would train the net")
-        self.probes = given or None
+        self.probes = probe_list or None
         if method.of_guess.takes_block:
             self.guess_states = GuessStates(len(blocks))
 
-    def _with_classifier(self, auxiliaries: Sequence[nn.Module]) -> list[nn.Module]:
-        """Return auxiliary nets of which the last stands for the classifier, even if that is in another process."""
+    def _pad_with_classifier(self, auxiliaries: Sequence[nn.Module]) -> list[nn.Module]:
+        """Return the auxiliary nets, with a placeholder at the end if the classifier is in another process."""
         return [*auxiliaries] if self.relay.is_last else [*auxiliaries, nn.Identity()]
 
     def __getstate__(self) -> dict[str, Any]:
         """Copy and pickle the net without the last estimate, which is as large as the net."""
-        return {**self.__dict__, "last": None, "_alone_at": None, "_seen": {}}
+        return {**self.__dict__, "last": None, "_ddp_checked_at": None, "_auxiliary_states": {}}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         """Unpickle the net, with defaults for the attributes that earlier releases did not store."""
-        super().__setstate__({"_seen": {}, **state})
+        super().__setstate__({"_auxiliary_states": {}, **state})
         if not hasattr(self, "probes"):
             self.probes = None
 
@@ -188,14 +188,14 @@ class ForwardGradient(nn.Module):
             SettingError: If the net is wrapped in DistributedDataParallel, which would not average these gradients, or
                 if the estimate cannot be computed.
         """
-        if self._alone_at != (count := count_wrappers()):
-            if is_averaged(self.parameters()):
+        if self._ddp_checked_at != (count := count_wrappers()):
+            if is_in_ddp(self.parameters()):
                 right = "is not averaged; let ddp = DistributedDataParallel(net); call ddp(inputs, labels).backward()"
                 raise SettingError("backward", "in DistributedDataParallel", right)
-            self._alone_at = count
+            self._ddp_checked_at = count
         inputs, side = self._check_batch(inputs, side)
         with torch.enable_grad():
-            loss = self._loss(inputs, labels, side)
+            loss = self._compute_loss(inputs, labels, side)
         if not accumulate:
             self.zero_grad(set_to_none=True)
         if loss.requires_grad:
@@ -228,7 +228,7 @@ class ForwardGradient(nn.Module):
             for buffer, before in buffers:  # spectral_norm, for example, changes its own at every forward pass
                 buffer.data.copy_(before)
 
-    def _loss(self, inputs: Tensor, labels: Any, side: Side) -> Tensor:
+    def _compute_loss(self, inputs: Tensor, labels: Any, side: Side) -> Tensor:
         """Return the net's loss, with the estimate as its gradient."""
         if self.noise is None:  # which may read it; otherwise its memory is free for the next one
             self.last = None
@@ -240,20 +240,22 @@ class ForwardGradient(nn.Module):
             if parameter.requires_grad:  # if blocks share it, their estimates are added
                 parts = [part for part in (gradients.get(parameter), self.last.gradients.get(name)) if part is not None]
                 gradients[parameter] = functools.reduce(operator.add, parts) if parts else None
-        return with_gradients(self.last.losses[-1:].sum(), gradients)
+        return attach_gradients(self.last.losses[-1:].sum(), gradients)
 
     def _check_auxiliaries_learn(self) -> None:
         """Raise `SettingError` if the blocks are updated step after step, but never the auxiliary nets."""
-        if not self.method.trains_auxiliaries or len(self._seen) > UNTRAINED_STEPS:
+        if not self.method.trains_auxiliaries or len(self._auxiliary_states) > UNTRAINED_STEPS:
             return
-        *local, classifier = self._with_classifier(self.auxiliaries)
-        of_net = trainable(nn.ModuleList([self.blocks, classifier])).values()
-        if not (own := {*trainable(nn.ModuleList(local)).values()} - {*of_net}):
+        *local, classifier = self._pad_with_classifier(self.auxiliaries)
+        net_parameters = trainable(nn.ModuleList([self.blocks, classifier])).values()
+        if not (auxiliary_parameters := {*trainable(nn.ModuleList(local)).values()} - {*net_parameters}):
             return
         # Fused optimisers leave the versions as they are, and small steps the norms.
-        state = sum(p._version for p in of_net), float(nn.utils.get_total_norm(of_net))
-        self._seen.setdefault(state, frozenset((p._version, float(p.detach().sum())) for p in own))
-        if len(self._seen) > UNTRAINED_STEPS and len({*self._seen.values()}) == 1:
+        state = sum(p._version for p in net_parameters), float(nn.utils.get_total_norm(net_parameters))
+        self._auxiliary_states.setdefault(
+            state, frozenset((p._version, float(p.detach().sum())) for p in auxiliary_parameters)
+        )
+        if len(self._auxiliary_states) > UNTRAINED_STEPS and len({*self._auxiliary_states.values()}) == 1:
             right = "must also train the auxiliary nets: give it net.parameters(), or freeze them"
             raise SettingError("optimiser", "of the blocks alone", right)
 
@@ -268,18 +270,18 @@ class ForwardGradient(nn.Module):
             if "measure" in options:  # must not change the net
                 auxiliaries, guess_auxiliaries = copy.deepcopy((auxiliaries, guess_auxiliaries))
             guesses.redraw_(
-                self._with_classifier(auxiliaries if guess_auxiliaries is None else guess_auxiliaries), None
+                self._pad_with_classifier(auxiliaries if guess_auxiliaries is None else guess_auxiliaries), None
             )
-        if kept := next((child for child in self.children() if isinstance(child, GuessStates)), None):
-            options["guess_states"] = copy.deepcopy(kept.states) if "measure" in options else kept.states
+        if states := next((child for child in self.children() if isinstance(child, GuessStates)), None):
+            options["guess_states"] = copy.deepcopy(states.states) if "measure" in options else states.states
         device = inputs.device.type
-        is_low = torch.is_autocast_enabled(device) and torch.get_autocast_dtype(device) == torch.bfloat16
-        is_low = is_low and self.method.mode == "projection"
-        passed = side_inputs.passing(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes])
+        is_autocast = torch.is_autocast_enabled(device) and torch.get_autocast_dtype(device) == torch.bfloat16
+        is_autocast = is_autocast and self.method.mode == "projection"
+        side_context = side_inputs.passing(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes])
         with (
             without_hooks(self.parameters()),
-            passed,
-            torch.autocast(device, enabled=is_low),
+            side_context,
+            torch.autocast(device, enabled=is_autocast),
         ):
             return estimate(
                 self.blocks,
@@ -290,14 +292,14 @@ class ForwardGradient(nn.Module):
                 loss=self.loss,
                 noise=self.noise,
                 guess_auxiliaries=guess_auxiliaries,
-                precision="bfloat16" if is_low else "float32",
+                precision="bfloat16" if is_autocast else "float32",
                 _relay=self.relay,
                 **options,
             )
 
 
 def _refuse_backward(logits: Tensor) -> Tensor:
-    """Return the logits with a leaf that raises. `.backward()` reaches it first, `torch.autograd.grad` never."""
+    """Return logits whose `.backward()` raises `SettingError`. `torch.autograd.grad` still works on them."""
 
     def refuse(_: Tensor) -> None:
         right = "is plain backpropagation; net(inputs, labels).backward() gives the estimate"

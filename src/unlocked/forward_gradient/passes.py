@@ -28,17 +28,17 @@ from unlocked.vision.predsim import Predsim
 
 Loss = Callable[[Tensor, Any], Tensor]  # (logits, labels) -> mean loss over the batch, a scalar
 Tensors = dict[str, Tensor]
-UNKNOWN = "so per-sample weight gradients are not known; take averaged, or activity"
-FOLLOWED: WeakSet[nn.Module] = WeakSet()  # modules that `check_own_leaves` has checked
+NO_SAMPLE_GRADIENTS = "so per-sample weight gradients are not known; take averaged, or activity"
+CHECKED: WeakSet[nn.Module] = WeakSet()  # modules that `check_no_foreign_leaves` has checked
 # Layers that leave their inputs as they are, and whose outputs are new tensors
-COPYING = (
+NOT_IN_PLACE = (
     *(nn.Linear, nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.Embedding, nn.AdaptiveAvgPool2d, nn.MaxPool2d, ResidualBlock),
     *(nn.BatchNorm1d, nn.BatchNorm2d, nn.GroupNorm, nn.LayerNorm, nn.Tanh, nn.GELU, Quarters),
 )
 
 
 class Absent(nn.Identity):
-    """Stands for an auxiliary net that was given as None."""
+    """Placeholder for an auxiliary net that was given as None."""
 
 
 def fill_absent(auxiliaries: Sequence[nn.Module | None]) -> list[nn.Module]:
@@ -66,12 +66,12 @@ class BlockPass:
     outputs: Tensor  # (N, ...)
     calls: list[LayerCall]  # empty unless requested
     precision: str = "float32"
-    whole: Tensor | None = None  # gradient of the net's loss at the outputs
-    upstream: Tensor | None = None  # the same at the inputs, if they require a gradient
+    global_gradient: Tensor | None = None  # of the net's loss, at the outputs
+    input_gradient: Tensor | None = None  # of the net's loss, at the inputs, if they require a gradient
     is_cut_off: bool = False  # the target does not depend on the outputs, as before a `detach`
-    own: Tensor | None = None  # gradient of the block's own auxiliary loss at the outputs
-    of_next: Tensor | None = None  # gradient of the next block's auxiliary loss at the outputs
-    from_head: Tensor | None = None  # gradient of the guess's auxiliary loss at the outputs
+    local_gradient: Tensor | None = None  # of the block's own auxiliary loss, at the outputs
+    next_gradient: Tensor | None = None  # of the next block's auxiliary loss, at the outputs
+    guess_gradient: Tensor | None = None  # of the guess's auxiliary loss, at the outputs
     target: Tensor | None = None  # target at the outputs
     vectors: dict[str, Any] = field(default_factory=dict)  # target as vectors of the space, keyed by name
 
@@ -81,18 +81,19 @@ class BlockPass:
     def backpropagate(self, cotangent: Tensor, places: Sequence[Tensor | GradientEdge] = ()) -> Sequence[Tensor | None]:
         """Backpropagate `cotangent` from the outputs to `places` in the graph.
 
-        Returns one gradient per place, or None for places that it does not reach. The graph is kept. When `whole` is
-        backpropagated for the first time, the gradient at the inputs is computed in the same pass, and stored as
-        `upstream`.
+        Returns one gradient per place, or None for places that it does not reach. The graph is kept. The first pass of
+        `global_gradient` also computes `input_gradient`.
         """
-        goes_on = cotangent is self.whole and self.upstream is None and self.inputs.requires_grad
-        wanted = [*places, *[self.inputs] * goes_on]
-        if not wanted or not self.outputs.requires_grad:
+        needs_input_gradient = (
+            cotangent is self.global_gradient and self.input_gradient is None and self.inputs.requires_grad
+        )
+        variables = [*places, self.inputs] if needs_input_gradient else places
+        if not variables or not self.outputs.requires_grad:
             return [None] * len(places)
         with Bfloat16Backward() if self.precision == "bfloat16_backward" else nullcontext():
-            gradients = torch.autograd.grad(self.outputs, wanted, cotangent, retain_graph=True, allow_unused=True)
-        if goes_on:
-            self.upstream = gradients[-1]
+            gradients = torch.autograd.grad(self.outputs, variables, cotangent, retain_graph=True, allow_unused=True)
+        if needs_input_gradient:
+            self.input_gradient = gradients[-1]
         return gradients[: len(places)]
 
     def parameter_gradients(self, cotangent: Tensor) -> Tensors:
@@ -103,13 +104,13 @@ class BlockPass:
         pairs = zip(self.parameters.items(), self.backpropagate(cotangent, list(self.parameters.values())), strict=True)
         return {name: gradient for (name, _), gradient in pairs if gradient is not None}
 
-    def with_zeros(self, gradients: Tensors) -> Tensors:
-        """Return the gradients of all parameters: these, and zeros for the others."""
+    def fill_zeros(self, gradients: Tensors) -> Tensors:
+        """Return the gradients, with zeros for the parameters that have none."""
         return {
             name: gradients[name] if name in gradients else torch.zeros_like(p) for name, p in self.parameters.items()
         }
 
-    def of_used(self, gradients: Tensors) -> Tensors:
+    def select_used(self, gradients: Tensors) -> Tensors:
         """Return the gradients of those parameters on which the outputs depend."""
         used = {*map(id, find_leaves(self.outputs))}
         return {name: gradient for name, gradient in gradients.items() if id(self.parameters[name]) in used}
@@ -141,18 +142,18 @@ def forward(
             `bfloat16_backward` only affects `BlockPass.backpropagate`.
     """
     inputs = inputs.detach().requires_grad_(chained and index > 0 and is_differentiable(inputs))
-    low = precision == "bfloat16"
+    is_autocast = precision == "bfloat16"
     with ExitStack() as stack:
         stack.enter_context(check_inputs_intact(inputs, "block", block))
         if not update:
             stack.enter_context(frozen_statistics(block))
         if not keep_activations:
             stack.enter_context(saved_tensors_hooks(lambda _: None, lambda nothing: nothing))
-        calls = stack.enter_context(_recorded(block, len(inputs))) if record_calls else []
-        stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=low))
+        calls = stack.enter_context(_record_calls(block, len(inputs))) if record_calls else []
+        stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast))
         outputs = run(block, copy_if_modified(block, inputs))
-    check_own_leaves(f"block {index}", block, inputs, outputs)
-    if low:
+    check_no_foreign_leaves(f"block {index}", block, inputs, outputs)
+    if is_autocast:
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
     return BlockPass(index, block, inputs, outputs, calls, precision)
 
@@ -181,12 +182,12 @@ def pick_logits(outputs: Any) -> Any:
     return outputs.logits if isinstance(outputs, dict) and hasattr(outputs, "logits") else outputs
 
 
-def check_own_leaves(kind: str, module: nn.Module, inputs: Tensor, outputs: Tensor) -> None:
+def check_no_foreign_leaves(kind: str, module: nn.Module, inputs: Tensor, outputs: Tensor) -> None:
     """Raise `SettingError` if the outputs depend on trainable tensors other than `inputs` and the module's parameters.
 
     These would get no gradient. A module that has passed is not checked again.
     """
-    if outputs.grad_fn is None or module in FOLLOWED:
+    if outputs.grad_fn is None or module in CHECKED:
         return
     leaves = [*find_leaves(outputs)]
     if is_hugging_face(module):
@@ -195,7 +196,7 @@ def check_own_leaves(kind: str, module: nn.Module, inputs: Tensor, outputs: Tens
     if not {id(inputs), *map(id, module.parameters())}.issuperset(map(id, leaves)):
         problem = "reads another block's features or weights, to which no gradient goes back"
         raise SettingError(kind, type(module).__name__, f"{problem}: cut elsewhere, or freeze or detach them")
-    FOLLOWED.add(module)
+    CHECKED.add(module)
 
 
 def find_leaves(outputs: Tensor) -> Iterator[Tensor]:
@@ -206,16 +207,16 @@ def find_leaves(outputs: Tensor) -> Iterator[Tensor]:
         node = waiting.pop()
         if hasattr(node, "variable"):
             yield node.variable
-        new = {before for before, _ in node.next_functions if before is not None} - seen
-        seen |= new
-        waiting += new
+        unseen = {source for source, _ in node.next_functions if source is not None} - seen
+        seen |= unseen
+        waiting += unseen
 
 
 def copy_if_modified(module: nn.Module, inputs: Tensor) -> Tensor:
     """Return a copy of the inputs if the module might change them in place, since other modules read them too."""
     while type(module) is nn.Sequential and len(module):
         module = next(iter(module))
-    return inputs if type(module) in COPYING else inputs.clone()
+    return inputs if type(module) in NOT_IN_PLACE else inputs.clone()
 
 
 def is_differentiable(tensor: Tensor) -> bool:
@@ -231,7 +232,7 @@ class HeadPass:
     correct: Tensor  # number of correct predictions
     output_gradient: Tensor | None  # at the block's output, (N, ...); None if the loss does not depend on it
     gradients: Tensors  # of the auxiliary net's parameters
-    of_loss: Tensors  # of the loss's own parameters, if it has any
+    loss_gradients: Tensors  # of the loss's own parameters, if it has any
     error: Tensor | None = None  # gradient at the logits, if requested
 
 
@@ -260,31 +261,39 @@ def run_head(
     """
     leaf = outputs.detach().requires_grad_(gradient and is_differentiable(outputs))
     parameters = trainable(auxiliary) if train else {}
-    of_loss = trainable(loss) if train and isinstance(loss, nn.Module) else {}
-    of_loss = {name: p for name, p in of_loss.items() if not any(p is tensors for tensors in parameters.values())}
+    loss_parameters = trainable(loss) if train and isinstance(loss, nn.Module) else {}
+    loss_parameters = {
+        name: p for name, p in loss_parameters.items() if not any(p is other for other in parameters.values())
+    }
     with torch.set_grad_enabled(gradient or train), frozen_statistics(*[] if update else [auxiliary]):
         with check_inputs_intact(leaf, "auxiliary", auxiliary):
-            mean, logits = auxiliary_loss(auxiliary, leaf, labels, loss)
-        check_own_leaves("auxiliary", auxiliary, leaf, logits)
-    if mean.numel() != 1:
-        raise SettingError("loss", tuple(mean.shape), "must be one number for a batch, the mean over it")
-    wanted = [*[leaf] * leaf.requires_grad, *parameters.values(), *of_loss.values(), *[logits] * error]
-    computed = torch.autograd.grad(mean, wanted, allow_unused=True) if wanted and mean.requires_grad else ()
-    by_id = {id(tensor): one for tensor, one in zip(wanted, computed, strict=False) if one is not None}
+            mean_loss, logits = compute_auxiliary_loss(auxiliary, leaf, labels, loss)
+        check_no_foreign_leaves("auxiliary", auxiliary, leaf, logits)
+    if mean_loss.numel() != 1:
+        raise SettingError("loss", tuple(mean_loss.shape), "must be one number for a batch, the mean over it")
+    variables = [leaf] if leaf.requires_grad else []
+    variables += [*parameters.values(), *loss_parameters.values()]
+    if error:
+        variables.append(logits)
+    computed = (
+        torch.autograd.grad(mean_loss, variables, allow_unused=True) if variables and mean_loss.requires_grad else ()
+    )
+    by_id = {id(tensor): value for tensor, value in zip(variables, computed, strict=False) if value is not None}
     has_classes = isinstance(labels, Tensor) and not labels.is_floating_point() and logits.dim() > 1
     if has_classes and labels.shape == logits.shape[:1] + logits.shape[2:]:
         correct = (logits.argmax(1) == labels).sum()
     else:
         correct = logits.new_zeros((), dtype=torch.long)
-    of_auxiliary, of_loss = (
-        {name: by_id[id(p)] for name, p in tensors.items() if id(p) in by_id} for tensors in (parameters, of_loss)
+    gradients, loss_gradients = (
+        {name: by_id[id(p)] for name, p in tensors.items() if id(p) in by_id}
+        for tensors in (parameters, loss_parameters)
     )
-    return HeadPass(mean.detach(), correct, by_id.get(id(leaf)), of_auxiliary, of_loss, by_id.get(id(logits)))
+    return HeadPass(mean_loss.detach(), correct, by_id.get(id(leaf)), gradients, loss_gradients, by_id.get(id(logits)))
 
 
-def auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss) -> tuple[Tensor, Tensor]:
+def compute_auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss) -> tuple[Tensor, Tensor]:
     """Return the loss () of an auxiliary net on a block's outputs, and its logits."""
-    outputs, labels = in_type_of(auxiliary, outputs, labels)
+    outputs, labels = cast_for(auxiliary, outputs, labels)
     logits = run(auxiliary, copy_if_modified(auxiliary, outputs), "auxiliary")
     is_per_token = logits.dim() == 3 and getattr(labels, "shape", None) == logits.shape[:2] != logits.shape[::2]
     if is_per_token and loss is cross_entropy:
@@ -294,17 +303,17 @@ def auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Los
     return auxiliary.loss(outputs, logits, labels, mean) if isinstance(auxiliary, Predsim) else mean, logits
 
 
-def in_type_of(auxiliary: nn.Module, outputs: Tensor, labels: Any) -> tuple[Tensor, Any]:
+def cast_for(auxiliary: nn.Module, outputs: Tensor, labels: Any) -> tuple[Tensor, Any]:
     """Convert a block's outputs, and labels of the same type, to the type of an auxiliary net's parameters.
 
     So auxiliary nets in float32, as `heads` makes them, fit a net in any other type.
     """
     if not outputs.is_floating_point() or any(p.dtype == outputs.dtype for p in auxiliary.parameters()):
         return outputs, labels
-    if not (types := [p.dtype for p in auxiliary.parameters() if p.is_floating_point()]):
+    if not (dtypes := [p.dtype for p in auxiliary.parameters() if p.is_floating_point()]):
         return outputs, labels
-    is_alike = isinstance(labels, Tensor) and labels.dtype == outputs.dtype
-    return outputs.to(types[0]), labels.to(types[0]) if is_alike else labels
+    has_same_dtype = isinstance(labels, Tensor) and labels.dtype == outputs.dtype
+    return outputs.to(dtypes[0]), labels.to(dtypes[0]) if has_same_dtype else labels
 
 
 def trainable(module: nn.Module, recurse: bool = True) -> Tensors:
@@ -331,10 +340,12 @@ def check_inputs_intact(inputs: Tensor, kind: str, module: nn.Module) -> Iterato
     except RuntimeError as error:
         if "in-place operation" in str(error):  # raised by torch if the inputs require a gradient
             raise SettingError(kind, type(module).__name__, right) from error
-        known = {p.dtype for p in module.parameters()}
-        if "type" in str(error) and known and inputs.is_floating_point() and inputs.dtype not in known:
-            what = f"has parameters in {', '.join(map(str, known))} and is given {inputs.dtype}"
-            raise SettingError(kind, type(module).__name__, f"{what}: convert the whole net, and its inputs") from error
+        dtypes = {p.dtype for p in module.parameters()}
+        if "type" in str(error) and dtypes and inputs.is_floating_point() and inputs.dtype not in dtypes:
+            problem = f"has parameters in {', '.join(map(str, dtypes))} and is given {inputs.dtype}"
+            raise SettingError(
+                kind, type(module).__name__, f"{problem}: convert the whole net, and its inputs"
+            ) from error
         raise
     if inputs._version != version:
         raise SettingError(kind, type(module).__name__, right)
@@ -369,7 +380,7 @@ def compute_block_inputs(blocks: Sequence[nn.Module], inputs: Tensor) -> list[Te
 
 
 @contextmanager
-def _recorded(block: nn.Module, samples: int) -> Iterator[list[LayerCall]]:
+def _record_calls(block: nn.Module, samples: int) -> Iterator[list[LayerCall]]:
     calls: list[LayerCall] = []
 
     def record(layer: nn.Module, arguments: tuple[Tensor, ...], options: dict[str, Any], outputs: Tensor) -> None:
@@ -377,7 +388,9 @@ def _recorded(block: nn.Module, samples: int) -> Iterator[list[LayerCall]]:
             right = "has no per-sample weight gradients: it must take and give one tensor; take averaged, or activity"
             raise SettingError("layer", type(layer).__name__, right)
         if (shape := tuple(arguments[0].shape))[:1] != (samples,):
-            raise SettingError("layer", type(layer).__name__, f"is given {shape} for {samples} samples, {UNKNOWN}")
+            raise SettingError(
+                "layer", type(layer).__name__, f"is given {shape} for {samples} samples, {NO_SAMPLE_GRADIENTS}"
+            )
         calls.append(LayerCall(layer, arguments[0].detach(), get_gradient_edge(outputs), outputs.shape))
 
     with forward_hooks(

@@ -1,7 +1,8 @@
 """Every sample's contribution to a parameter's gradient, without forming it where possible.
 
 The contribution of sample i is the gradient of the batch's loss with respect to the copy of the parameter that this
-sample used. This definition also works with batch statistics. For the layers in `KNOWN` it is a sum over positions p,
+sample used. This definition also works with batch statistics. For the layers in `CLOSED_FORM` it is a sum over
+positions p,
 
     G_i = sum_p g_ip u_ip^T
 
@@ -32,22 +33,26 @@ from unlocked.forward_gradient import projection
 from unlocked.forward_gradient.passes import LayerCall
 
 CHUNK_BYTES = {"cpu": 2**23, "cuda": 2**28}  # of contributions formed at once: fits a CPU cache, or keeps a GPU busy
-KEPT = 4  # a parameter's contributions are kept for their weighted sum if they fit into this many times `CHUNK_BYTES`
+KEPT_CHUNKS = (
+    4  # a parameter's contributions are kept for their weighted sum if they fit into this many times `CHUNK_BYTES`
+)
 BATCH_NORMS = (nn.BatchNorm1d, nn.BatchNorm2d, nn.BatchNorm3d)
 REPARAMETRISED = (BasePruningMethod, SpectralNorm, WeightNorm)  # hooks of torch.nn.utils that compute the weight
-KNOWN = (nn.Linear, nn.Conv2d, nn.GroupNorm, *BATCH_NORMS)
+CLOSED_FORM = (nn.Linear, nn.Conv2d, nn.GroupNorm, *BATCH_NORMS)
 
 
-def is_known(layer: nn.Module) -> bool:
-    """Return whether the layer's outputs are its weight times `features`, plus bias.
+def has_closed_form(layer: nn.Module) -> bool:
+    """Return whether the layer's outputs are its weight times features of its inputs, plus bias.
 
     Other layers are differentiated sample by sample, with torch.func.
     """
-    unusual = isinstance(layer, nn.Conv2d) and (layer.padding_mode != "zeros" or isinstance(layer.padding, str))
-    return type(layer) in KNOWN and not unusual
+    has_unusual_padding = isinstance(layer, nn.Conv2d) and (
+        layer.padding_mode != "zeros" or isinstance(layer.padding, str)
+    )
+    return type(layer) in CLOSED_FORM and not has_unusual_padding
 
 
-def unlike_itself(layer: nn.Module) -> str:
+def explain_unsupported(layer: nn.Module) -> str:
     """Return why the gradient of a layer cannot be computed from its parameters and inputs; empty if it can."""
     if any(isinstance(hook, REPARAMETRISED) for hook in layer._forward_pre_hooks.values()):
         return "makes its weight of other parameters (pruning, weight or spectral norm)"
@@ -59,27 +64,27 @@ def unlike_itself(layer: nn.Module) -> str:
 def normalise_inputs(layer: nn.Module, inputs: Tensor) -> Tensor:
     """Return the layer's inputs (N, ...) after its normalisation, if it has one.
 
-    This needs the whole batch because of batch statistics, while `features` can be called with some of the samples.
+    This needs the whole batch because of batch statistics, while `extract_features` can take some of the samples.
     """
     if isinstance(layer, nn.GroupNorm):
         return functional.group_norm(inputs, layer.num_groups, eps=layer.eps)
     if not isinstance(layer, BATCH_NORMS):
         return inputs
-    by_batch = layer.training or layer.running_mean is None
-    mean, var = (None, None) if by_batch else (layer.running_mean, layer.running_var)
-    return functional.batch_norm(inputs, mean, var, training=by_batch, eps=layer.eps)
+    uses_batch = layer.training or layer.running_mean is None
+    mean, var = (None, None) if uses_batch else (layer.running_mean, layer.running_var)
+    return functional.batch_norm(inputs, mean, var, training=uses_batch, eps=layer.eps)
 
 
-def features(layer: nn.Module, inputs: Tensor) -> Tensor:
+def extract_features(layer: nn.Module, inputs: Tensor) -> Tensor:
     """Return what the weight is multiplied with, as (N, groups, positions, in).
 
     The scale of a normalisation layer is treated as a convolution with one group per channel.
     """
-    return patches(layer, inputs) if isinstance(layer, nn.Conv2d) else flatten_positions(layer, inputs).mT
+    return extract_patches(layer, inputs) if isinstance(layer, nn.Conv2d) else flatten_positions(layer, inputs).mT
 
 
-def patches(layer: nn.Conv2d, inputs: Tensor) -> Tensor:
-    """Return `features` for a convolution: the patches of the inputs.
+def extract_patches(layer: nn.Conv2d, inputs: Tensor) -> Tensor:
+    """Return the features of a convolution: the patches of its inputs.
 
     The last dimension runs over kernel rows, kernel columns and channels. This is the order of images in channels-last
     format, so most of a patch is contiguous, and copying it takes at most a third of the time of `functional.unfold`.
@@ -117,7 +122,7 @@ class Use:
     """One call of a layer that owns the parameter, and the gradient at the outputs of this call."""
 
     call: LayerCall
-    own: str  # the parameter's name in the layer, e.g. `weight`
+    name: str  # the parameter's name in the layer, e.g. `weight`
     parameter: Tensor
     gradient: Tensor  # at the outputs of the call
 
@@ -125,22 +130,19 @@ class Use:
     def layer(self) -> nn.Module:
         return self.call.layer
 
-    def prepared(self) -> Tensor:
-        """Return the inputs of the whole batch as the other methods need them: normalised, and in the parameter's type.
-
-        The other methods then take those of some samples.
-        """
+    def prepare_inputs(self) -> Tensor:
+        """Return the whole batch's inputs in the parameter's type, normalised if the layer normalises them."""
         inputs = self.call.inputs
         if inputs.is_floating_point():
             inputs = inputs.to(self.parameter.dtype)
-        return normalise_inputs(self.layer, inputs) if self.own == "weight" and is_known(self.layer) else inputs
+        return normalise_inputs(self.layer, inputs) if self.name == "weight" and has_closed_form(self.layer) else inputs
 
-    def at(self, part: slice) -> Tensor:
+    def slice_gradient(self, part: slice) -> Tensor:
         return self.gradient[part].to(self.parameter.dtype)
 
     def prefers_gram(self) -> bool:
         """Return whether `gram` needs fewer multiplications than forming the contributions, for two inner products."""
-        if self.own == "bias" or not is_known(self.layer):
+        if self.name == "bias" or not has_closed_form(self.layer):
             return False
         groups, outputs, positions = flatten_positions(self.layer, self.gradient[:1]).shape[1:]
         inputs = self.parameter.numel() // (groups * outputs)
@@ -151,54 +153,66 @@ class Use:
 
         L belongs to the gradient `left` at the outputs, and R to each of `rights`.
         """
-        seen = features(self.layer, inputs)
+        features = extract_features(self.layer, inputs)
         left = flatten_positions(self.layer, left)
-        alike = seen @ seen.mT
-        return [(alike * (left.mT @ flatten_positions(self.layer, right))).flatten(1).sum(1) for right in rights]
+        feature_products = features @ features.mT
+        return [
+            (feature_products * (left.mT @ flatten_positions(self.layer, right))).flatten(1).sum(1) for right in rights
+        ]
 
-    def rows(self, inputs: Tensor, gradients: Sequence[Tensor]) -> list[Tensor]:
+    def form_contributions(self, inputs: Tensor, gradients: Sequence[Tensor]) -> list[Tensor]:
         """Return the contributions (N, *parameter shape) for each of several gradients at the outputs."""
 
-        def one(inputs: Tensor, *at_outputs: Tensor) -> tuple[Tensor, ...]:
-            pull = vjp(self._of_one(inputs), self.parameter.detach())[1]
-            return tuple(pull(gradient)[0] for gradient in at_outputs)
+        def differentiate_sample(inputs: Tensor, *at_outputs: Tensor) -> tuple[Tensor, ...]:
+            pull_back = vjp(self._make_sample_function(inputs), self.parameter.detach())[1]
+            return tuple(pull_back(gradient)[0] for gradient in at_outputs)
 
-        if not is_known(self.layer):
-            return list(vmap(one)(inputs, *gradients))
-        at = [flatten_positions(self.layer, gradient) for gradient in gradients]
-        if self.own == "bias":
-            return [place.sum(3).flatten(1) for place in at]
-        seen = features(self.layer, inputs)
+        if not has_closed_form(self.layer):
+            return list(vmap(differentiate_sample)(inputs, *gradients))
+        flat_gradients = [flatten_positions(self.layer, gradient) for gradient in gradients]
+        if self.name == "bias":
+            return [gradient.sum(3).flatten(1) for gradient in flat_gradients]
+        features = extract_features(self.layer, inputs)
         if isinstance(self.layer, nn.Conv2d):
             outputs, channels, *kernel = self.parameter.shape
-            return [(at_one @ seen).reshape(-1, outputs, *kernel, channels).movedim(-1, 2) for at_one in at]
-        rows = [(at_one * seen.mT).sum(3) if seen.shape[3] == 1 else at_one @ seen for at_one in at]
+            return [
+                (gradient @ features).reshape(-1, outputs, *kernel, channels).movedim(-1, 2)
+                for gradient in flat_gradients
+            ]
+        rows = [
+            (gradient * features.mT).sum(3) if features.shape[3] == 1 else gradient @ features
+            for gradient in flat_gradients
+        ]
         return [row.reshape(len(row), *self.parameter.shape) for row in rows]
 
-    def response(self, inputs: Tensor, direction: Tensor) -> Tensor:
+    def compute_response(self, inputs: Tensor, direction: Tensor) -> Tensor:
         """Return the first-order change of the outputs if sample i's copy of the parameter moves by `direction[i]`."""
 
-        def one(inputs: Tensor, move: Tensor) -> Tensor:
-            return jvp(self._of_one(inputs), (self.parameter.detach(),), (move,))[1]
+        def differentiate_sample(inputs: Tensor, move: Tensor) -> Tensor:
+            return jvp(self._make_sample_function(inputs), (self.parameter.detach(),), (move,))[1]
 
-        if not is_known(self.layer):
-            return vmap(one)(inputs, direction)
+        if not has_closed_form(self.layer):
+            return vmap(differentiate_sample)(inputs, direction)
         groups, outputs, positions = flatten_positions(self.layer, self.gradient[:1]).shape[1:]
-        if self.own == "weight" and isinstance(self.layer, nn.Conv2d):
+        if self.name == "weight" and isinstance(self.layer, nn.Conv2d):
             direction = direction.movedim(2, -1)
         moves = direction.reshape(len(direction), groups, outputs, -1)
-        change = moves.expand(-1, -1, -1, positions) if self.own == "bias" else moves @ features(self.layer, inputs).mT
+        change = (
+            moves.expand(-1, -1, -1, positions)
+            if self.name == "bias"
+            else moves @ extract_features(self.layer, inputs).mT
+        )
         change = change.mT if isinstance(self.layer, nn.Linear) else change
         return change.reshape(len(direction), *self.call.shape[1:])
 
-    def _of_one(self, inputs: Tensor) -> Callable[[Tensor], Tensor]:
+    def _make_sample_function(self, inputs: Tensor) -> Callable[[Tensor], Tensor]:
         """Return a function that maps the parameter to the outputs of one sample.
 
         `inputs` are those that the layer received after its own pre-forward hooks.
         """
         bare = _WithoutHooks(self.layer)
-        name = f"layer.{self.own}"
-        return lambda value: functional_call(bare, {name: value}, (inputs.unsqueeze(0),)).squeeze(0)
+        key = f"layer.{self.name}"
+        return lambda value: functional_call(bare, {key: value}, (inputs.unsqueeze(0),)).squeeze(0)
 
 
 @dataclass(frozen=True, eq=False)
@@ -208,25 +222,25 @@ class Contributions:
     parameter: Tensor
     samples: int
     uses: list[Use] = field(default_factory=list)
-    kept: list[Tensor] = field(default_factory=list)  # formed by `inner`, and reused by `weighted`
+    kept: list[Tensor] = field(default_factory=list)  # formed by `inner`, and reused by `sum_weighted`
 
     @torch.no_grad()
     def inner(self, others: Sequence[Contributions]) -> list[Tensor]:
         """Return <self_i, other_i> (N,) for each of `others`, which belong to the same parameter."""
         if not self.uses:
             return [self.parameter.new_zeros(self.samples) for _ in others]
-        every = list(dict.fromkeys([self, *others]))
-        prepared = [use.prepared() for use in self.uses]
+        vectors = list(dict.fromkeys([self, *others]))
+        prepared = [use.prepare_inputs() for use in self.uses]
         first = self.uses[0]
         by_part: list[list[Tensor]] = []
         self.kept.clear()
-        for part in self._parts():
+        for part in self._slice_samples():
             if len(self.uses) == 1 and first.prefers_gram():
-                rights = [other.uses[0].at(part) for other in others]
-                by_part.append(first.gram(prepared[0][part], first.at(part), rights))
+                rights = [other.uses[0].slice_gradient(part) for other in others]
+                by_part.append(first.gram(prepared[0][part], first.slice_gradient(part), rights))
             else:
-                rows = dict(zip(every, _rows(every, prepared, part), strict=True))
-                if self.samples * self.parameter.numel() <= KEPT * self._room():
+                rows = dict(zip(vectors, _form_contributions(vectors, prepared, part), strict=True))
+                if self.samples * self.parameter.numel() <= KEPT_CHUNKS * self._count_chunk_entries():
                     self.kept.append(rows[self])
                 by_part.append([projection.inner(rows[self], rows[other], True) for other in others])
         return [torch.cat(parts) for parts in zip(*by_part, strict=True)]
@@ -239,12 +253,12 @@ class Contributions:
         there.
         """
         total = direction.new_zeros(len(direction))
-        for use, response in zip(self.uses, self.responses(direction), strict=True):
-            total += projection.inner(response, use.at(slice(None)), True)
+        for use, response in zip(self.uses, self.compute_responses(direction), strict=True):
+            total += projection.inner(response, use.slice_gradient(slice(None)), True)
         return total
 
     @torch.no_grad()
-    def weighted(self, coefficients: Tensor) -> Tensor:
+    def sum_weighted(self, coefficients: Tensor) -> Tensor:
         """Return the weighted sum over samples, `sum_i c_i self_i`, for coefficients (N,)."""
         if self.kept:
             rows = torch.cat(self.kept)
@@ -255,47 +269,50 @@ class Contributions:
             use = self.uses[0]
             scaled = projection.scale(coefficients, use.gradient).to(use.gradient.dtype)
             return torch.autograd.grad(use.call.outputs, self.parameter, scaled, retain_graph=True)[0]
-        prepared = [use.prepared() for use in self.uses]
+        prepared = [use.prepare_inputs() for use in self.uses]
         total = torch.zeros_like(self.parameter)
-        for part in self._parts():
-            total += projection.weighted_sum(coefficients[part], _rows([self], prepared, part)[0])
+        for part in self._slice_samples():
+            total += projection.weighted_sum(coefficients[part], _form_contributions([self], prepared, part)[0])
         return total
 
     @torch.no_grad()
-    def responses(self, direction: Tensor | None = None) -> list[Tensor]:
+    def compute_responses(self, direction: Tensor | None = None) -> list[Tensor]:
         """Return the first-order change of the outputs of every use when each sample's copy of the parameter moves.
 
         It moves by `direction` (N, *parameter shape) or, if that is None, by the sample's contribution.
         """
-        prepared = [use.prepared() for use in self.uses]
+        prepared = [use.prepare_inputs() for use in self.uses]
         by_part: list[list[Tensor]] = []
-        for part in self._parts():
-            moves = _rows([self], prepared, part)[0] if direction is None else direction[part]
-            by_part.append([use.response(inputs[part], moves) for use, inputs in zip(self.uses, prepared, strict=True)])
+        for part in self._slice_samples():
+            moves = _form_contributions([self], prepared, part)[0] if direction is None else direction[part]
+            by_part.append(
+                [use.compute_response(inputs[part], moves) for use, inputs in zip(self.uses, prepared, strict=True)]
+            )
         return [torch.cat(parts) for parts in zip(*by_part, strict=True)]
 
-    def _parts(self) -> Iterator[slice]:
+    def _slice_samples(self) -> Iterator[slice]:
         """Yield slices of samples whose contributions and features fit into `CHUNK_BYTES` together.
 
         Yields nothing if the parameter is not used.
         """
         kernel = self.parameter[0, 0].numel() if self.parameter.dim() > 2 else 1
-        numbers = 2 * self.parameter.numel() + sum(kernel * use.call.inputs[0].numel() for use in self.uses)
-        step = max(1, self._room() // numbers)
-        yield from (slice(start, start + step) for start in range(0, self.samples * bool(self.uses), step))
+        entries = 2 * self.parameter.numel() + sum(kernel * use.call.inputs[0].numel() for use in self.uses)
+        step = max(1, self._count_chunk_entries() // entries)
+        if self.uses:
+            yield from (slice(start, start + step) for start in range(0, self.samples, step))
 
-    def _room(self) -> int:
+    def _count_chunk_entries(self) -> int:
         """Return how many entries of the parameter's type fit into `CHUNK_BYTES`."""
         return CHUNK_BYTES.get(self.parameter.device.type, CHUNK_BYTES["cpu"]) // self.parameter.element_size()
 
 
-def _rows(every: Sequence[Contributions], prepared: Sequence[Tensor], part: slice) -> list[Tensor]:
-    """Return the contributions (n, *parameter shape) of the samples in `part`, for each of `every`.
+def _form_contributions(vectors: Sequence[Contributions], prepared: Sequence[Tensor], part: slice) -> list[Tensor]:
+    """Return the contributions (n, *parameter shape) of the samples in `part`, for each of `vectors`.
 
     Features are computed only once for all of them.
     """
     total: list[Tensor] = []
-    for uses, inputs in zip(zip(*(vector.uses for vector in every), strict=True), prepared, strict=True):
-        rows = uses[0].rows(inputs[part], [use.at(part) for use in uses])
+    for uses, inputs in zip(zip(*(vector.uses for vector in vectors), strict=True), prepared, strict=True):
+        rows = uses[0].form_contributions(inputs[part], [use.slice_gradient(part) for use in uses])
         total = [a + b for a, b in zip(total, rows, strict=True)] if total else rows
     return total

@@ -28,13 +28,13 @@ from torch.overrides import TorchFunctionMode
 from unlocked.forward_gradient.checkpoints import never_reentrant
 
 Answers = tuple[Any, ...]
-MOST_PATHS = 48  # that are tried in one search
-MOST_GUESSES = 500  # on one path; a loop may never end with guessed answers
-MOST_AGREED = 100  # the same if conditions are guessed to be true, with which most loops never end
+MAX_PATHS = 48  # that are tried in one search
+MAX_GUESSES = 500  # on one path; a loop may never end with guessed answers
+MAX_TRUE_GUESSES = 100  # the same if conditions are guessed to be true, with which most loops never end
 SIZES = (2, 1, 3, 4)
 GUESSES: dict[Any, Answers] = {bool: (False, True), len: SIZES, int: SIZES, operator.index: SIZES, float: (1.0,)}
 CONVERSIONS: dict[str, Any] = {"__bool__": bool, "__int__": int, "__index__": operator.index, "__float__": float}
-DRAWS = ((random, ("random", "uniform", "randint")), (np.random, ("rand", "random", "uniform", "randint")))
+RANDOM_FUNCTIONS = ((random, ("random", "uniform", "randint")), (np.random, ("rand", "random", "uniform", "randint")))
 IN_PLACE = (operator.iadd, operator.isub, operator.imul, operator.itruediv, operator.ior, operator.iand)
 
 
@@ -42,7 +42,7 @@ def side_input(name: str) -> None:
     """The target of the nodes that stand for side inputs. It is never called."""
 
 
-class Whole(nn.Module):
+class ModelCall(nn.Module):
     """Calls a model with its input and the side inputs of these `names`; its other arguments keep their defaults."""
 
     def __init__(self, model: nn.Module, names: Sequence[str]) -> None:
@@ -67,40 +67,44 @@ class Recording:
         lost: Effects of the `forward` that the nodes do not have, in words.
     """
 
-    whole: Whole
+    whole: ModelCall
     nodes: list[fx.Node]
     answers: Answers
     error: Exception | None
     lost: tuple[str, ...]
 
 
-def paths(model: nn.Module, cuts: Sequence[str], names: Sequence[str], given: Answers = ()) -> Iterator[Recording]:
+def record_paths(
+    model: nn.Module, cuts: Sequence[str], names: Sequence[str], given: Answers = ()
+) -> Iterator[Recording]:
     """Yield paths that begin with the `given` answers. After an error, the latest guess is changed first."""
     waiting = deque([(given, False)])
-    for number in range(MOST_PATHS):
+    for number in range(MAX_PATHS):
         if not waiting:
             return
-        start, agreeing = waiting.popleft()
+        start, assume_true = waiting.popleft()
         # A new thread is free of the caller's modes of torch, such as autocast, forward mode and the compiler.
         with ThreadPoolExecutor(1) as thread:
-            recording = thread.submit(_record_path, Whole(model, names), cuts, start, agreeing).result()
+            recording = thread.submit(_record_path, ModelCall(model, names), cuts, start, assume_true).result()
         yield recording
-        asked = [node.target for node in recording.nodes if "answer" in node.meta]
-        others = [
-            ((*recording.answers[:place], other), False)
-            for place in range(len(start), len(asked))
-            for other in GUESSES[asked[place]]
-            if other != recording.answers[place] and (asked[place] is bool or recording.error) and not agreeing
+        questions = [node.target for node in recording.nodes if "answer" in node.meta]
+        alternatives = [
+            ((*recording.answers[:position], other), False)
+            for position in range(len(start), len(questions))
+            for other in GUESSES[questions[position]]
+            if other != recording.answers[position]
+            and (questions[position] is bool or recording.error)
+            and not assume_true
         ]
-        is_near = recording.error and len(asked) <= len(start) + MOST_GUESSES  # the wrong guess is likely the latest
-        (waiting.extendleft if is_near else waiting.extend)(others)
-        if number == 0 and others:
+        is_near = recording.error and len(questions) <= len(start) + MAX_GUESSES  # the wrong guess is likely the latest
+        (waiting.extendleft if is_near else waiting.extend)(alternatives)
+        if number == 0 and alternatives:
             waiting.appendleft((given, True))
 
 
 def list_traced_modules(model: nn.Module, cuts: Sequence[str]) -> list[nn.Module]:
     """Return the modules whose `forward` is recorded: the model, and those that contain a cut."""
-    return [model.get_submodule(name) for name in _containing(cuts)]
+    return [model.get_submodule(name) for name in _list_ancestors(cuts)]
 
 
 def changes_in_place(name: str) -> bool:
@@ -109,21 +113,21 @@ def changes_in_place(name: str) -> bool:
     return name.strip("_") in operators or (name.endswith("_") and name[0] != "_" and name not in ("and_", "or_"))
 
 
-def _containing(cuts: Sequence[str]) -> list[str]:
+def _list_ancestors(cuts: Sequence[str]) -> list[str]:
     places = [cut.split(".") for cut in cuts]
     return list(dict.fromkeys(".".join(place[:length]) for place in places for length in range(len(place))))
 
 
-def _record_path(whole: Whole, cuts: Sequence[str], given: Answers, agreeing: bool) -> Recording:
+def _record_path(whole: ModelCall, cuts: Sequence[str], given: Answers, assume_true: bool) -> Recording:
     opened = list_traced_modules(whole.model, cuts)
-    tracer = _Tracer(cuts, given, agreeing)
+    tracer = _Tracer(cuts, given, assume_true)
     error = None
     with (
         _restoring_state(opened) as lost,
-        _types_asked(tracer, opened),
-        _draws_recorded(tracer),
+        _record_type_checks(tracer, opened),
+        _record_random_calls(tracer),
         never_reentrant(),
-        _Operations(tracer),
+        _RecordOperations(tracer),
     ):
         try:
             tracer.trace(whole)
@@ -136,8 +140,8 @@ def _record_path(whole: Whole, cuts: Sequence[str], given: Answers, agreeing: bo
 def _restoring_state(modules: Sequence[nn.Module]) -> Iterator[list[str]]:
     """Restore the modules' attributes and the random generators afterwards, and then list what had changed."""
     attributes = [dict(vars(module)) for module in modules]
-    of_numpy = np.random.mtrand._rand  # the generator behind `np.random.rand` and the like
-    states = random.getstate(), of_numpy.get_state()
+    numpy_generator = np.random.mtrand._rand  # the generator behind `np.random.rand` and the like
+    states = random.getstate(), numpy_generator.get_state()
     lost: list[str] = []
     with torch.random.fork_rng([]):
         yield lost
@@ -145,29 +149,29 @@ def _restoring_state(modules: Sequence[nn.Module]) -> Iterator[list[str]]:
         lost += [f"sets self.{name}" for name, value in vars(module).items() if before.get(name, lost) is not value]
         vars(module).clear()
         vars(module).update(before)
-    if random.getstate() != states[0] or not all(map(np.array_equal, of_numpy.get_state(), states[1])):
+    if random.getstate() != states[0] or not all(map(np.array_equal, numpy_generator.get_state(), states[1])):
         lost.append("draws new random numbers outside torch")
         random.setstate(states[0])
-        of_numpy.set_state(states[1])
+        numpy_generator.set_state(states[1])
 
 
 @contextmanager
-def _draws_recorded(tracer: _Tracer) -> Iterator[None]:
-    """Record the calls of the functions in `DRAWS` instead of drawing."""
+def _record_random_calls(tracer: _Tracer) -> Iterator[None]:
+    """Record the calls of the functions in `RANDOM_FUNCTIONS` instead of drawing."""
 
     def recorded(function: Callable[..., Any], *arguments: Any, **named: Any) -> fx.Proxy:
         return tracer.create_proxy("call_function", function, arguments, named, name="draw")
 
     with ExitStack() as stack:
-        for module, name in ((module, name) for module, names in DRAWS for name in names):
+        for module, name in ((module, name) for module, names in RANDOM_FUNCTIONS for name in names):
             stack.callback(setattr, module, name, getattr(module, name))
             setattr(module, name, partial(recorded, getattr(module, name)))
         yield
 
 
 @contextmanager
-def _types_asked(tracer: _Tracer, modules: Sequence[nn.Module]) -> Iterator[None]:
-    """Make `torch.is_tensor`, and `isinstance` in the files of these modules, questions about the true value."""
+def _record_type_checks(tracer: _Tracer, modules: Sequence[nn.Module]) -> Iterator[None]:
+    """Record `torch.is_tensor`, and `isinstance` in these modules' files, as questions about the real value."""
 
     def is_instance(value: Any, kind: Any = Tensor) -> bool:
         if not isinstance(value, fx.Proxy):
@@ -192,21 +196,21 @@ def _types_asked(tracer: _Tracer, modules: Sequence[nn.Module]) -> Iterator[None
 class _Tracer(fx.Tracer):
     """Records the calls of modules. Of a module that contains a cut, it records what happens inside instead.
 
-    Questions get the `given` answers, then guessed ones; with `agreeing`, conditions are guessed to be true.
+    Questions get the `given` answers, then guessed ones; with `assume_true`, conditions are guessed to be true.
     """
 
-    def __init__(self, cuts: Sequence[str], given: Answers, agreeing: bool) -> None:
+    def __init__(self, cuts: Sequence[str], given: Answers, assume_true: bool) -> None:
         super().__init__()
-        self.opened = {f"model.{name}".rstrip(".") for name in _containing(cuts)}
+        self.opened = {f"model.{name}".rstrip(".") for name in _list_ancestors(cuts)}
         self.given = given
-        self.agreeing = agreeing
+        self.assume_true = assume_true
         self.answers: list[Any] = []
 
     def is_leaf_module(self, m: nn.Module, module_qualified_name: str) -> bool:
         return module_qualified_name not in self.opened
 
     def proxy(self, node: fx.Node) -> fx.Proxy:
-        return _Value(node, self)
+        return _Proxy(node, self)
 
     def create_node(self, *arguments: Any, **named: Any) -> fx.Node:
         node = super().create_node(*arguments, **named)
@@ -220,9 +224,9 @@ class _Tracer(fx.Tracer):
     def ask(self, question: Callable[[Any], Any], value: fx.Proxy) -> Any:
         """Record the node `question(value)`, and return its given or guessed answer."""
         place = len(self.answers)
-        if place > len(self.given) + (MOST_AGREED if self.agreeing else MOST_GUESSES):
+        if place > len(self.given) + (MAX_TRUE_GUESSES if self.assume_true else MAX_GUESSES):
             raise RuntimeError("a loop does not end")
-        guess = self.agreeing if question is bool else GUESSES[question][0]
+        guess = self.assume_true if question is bool else GUESSES[question][0]
         self.answers.append(self.given[place] if place < len(self.given) else guess)
         self.create_proxy("call_function", question, (value,), {}).node.meta["answer"] = self.answers[-1]
         return self.answers[-1]
@@ -247,7 +251,7 @@ def _is_under_autocast() -> bool:
     return bool(torch.autocast_decrement_nesting())
 
 
-class _Value(fx.Proxy):
+class _Proxy(fx.Proxy):
     """Stands in for a value while a `forward` is recorded."""
 
     def __getattr__(self, name: str) -> Any:
@@ -268,22 +272,22 @@ class _Value(fx.Proxy):
         return self.tracer.ask(float, self)
 
 
-class _Attribute(_Value, Attribute):
+class _Attribute(_Proxy, Attribute):
     """Stands in for an attribute or method of a value."""
 
     __init__ = Attribute.__init__
     __call__ = Attribute.__call__
 
 
-def _operator(function: Callable[..., Any]) -> Callable[..., Any]:
+def _record_operator(function: Callable[..., Any]) -> Callable[..., Any]:
     return lambda *values: values[0].tracer.create_proxy("call_function", function, values, {})
 
 
 for _function in (*IN_PLACE, operator.setitem):
-    setattr(_Value, f"__{_function.__name__}__", _operator(_function))
+    setattr(_Proxy, f"__{_function.__name__}__", _record_operator(_function))
 
 
-class _Operations(TorchFunctionMode):
+class _RecordOperations(TorchFunctionMode):
     """Records the operations of torch that get no stand-in: those on buffers and constants, and new tensors."""
 
     def __init__(self, tracer: _Tracer) -> None:

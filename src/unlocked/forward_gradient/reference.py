@@ -18,7 +18,7 @@ from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, Tensors, forward_hooks, frozen_statistics, trainable
 from unlocked.forward_gradient.projection import project
-from unlocked.forward_gradient.span import smallest_singular_value
+from unlocked.forward_gradient.span import compute_rounding_threshold
 from unlocked.vision.predsim import SIMILARITY, Predsim
 
 
@@ -59,11 +59,13 @@ def estimate(
             target = method.of_target.compute(
                 _gradient(global_loss, after), _gradient(local_loss, leaf), _gradient(next_loss, leaf)
             )
-            along = None
+            guess_gradient = None
             if guess.source != "noise":
                 guess_loss = loss_of((guess_auxiliaries or auxiliaries)[k], leaf)
-                along = guess.function(_gradient(guess_loss, leaf) if guess.source == "head" else target)
-            gradients |= _estimate_block(f"blocks.{k}.", blocks[k], before.detach(), target, along, method, draw)
+                guess_gradient = guess.function(_gradient(guess_loss, leaf) if guess.source == "head" else target)
+            gradients |= _estimate_block(
+                f"blocks.{k}.", blocks[k], before.detach(), target, guess_gradient, method, draw
+            )
             if method.trains_auxiliaries:
                 gradients |= _gradients(local_loss, auxiliaries[k], f"auxiliaries.{k}.")
         for k, probe in enumerate(probes or ()):
@@ -74,16 +76,22 @@ def estimate(
 def _predsim(auxiliary: Predsim, outputs: Tensor, labels: Tensor, prediction: Tensor) -> Tensor:
     """Return the predsim loss. The cosine of two vectors without their means is their correlation coefficient."""
     similarities = torch.corrcoef(auxiliary.embedding(outputs))
-    wanted = torch.corrcoef(one_hot(labels, auxiliary(outputs).shape[1]).to(similarities))
-    return (1 - SIMILARITY) * prediction + SIMILARITY * mse_loss(similarities, wanted)
+    label_similarities = torch.corrcoef(one_hot(labels, auxiliary(outputs).shape[1]).to(similarities))
+    return (1 - SIMILARITY) * prediction + SIMILARITY * mse_loss(similarities, label_similarities)
 
 
 def _estimate_block(
-    prefix: str, block: nn.Module, inputs: Tensor, target: Tensor, along: Tensor | None, method: Method, draw: Draw
+    prefix: str,
+    block: nn.Module,
+    inputs: Tensor,
+    target: Tensor,
+    guess_gradient: Tensor | None,
+    method: Method,
+    draw: Draw,
 ) -> Tensors:
-    """Return one block's estimate from the gradients at its outputs that are the target and the guess (`along`).
+    """Return one block's estimate from the gradients at its outputs that are the target and the guess.
 
-    With `along` None, the guess is noise.
+    With `guess_gradient` None, the guess is noise.
     """
 
     def in_space(cotangent: Tensor) -> Tensors:
@@ -100,7 +108,7 @@ def _estimate_block(
         targets = total
         total = {}
         for _ in range(method.tangents):
-            guess = _draw_guesses(targets, method, draw) if along is None else in_space(along)
+            guess = _draw_guesses(targets, method, draw) if guess_gradient is None else in_space(guess_gradient)
             for name, part in projected(targets, guess, method).items():
                 total[name] = total.get(name, 0) + part / method.tangents
     if method.space == "activity":
@@ -120,8 +128,8 @@ def _by_tensor(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
 
 def _project_jointly(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
     """Project with one coefficient for all tensors together."""
-    target, along = (torch.cat([side[name].flatten() for name in targets]) for side in (targets, guess))
-    projected = project(target, along, per_sample=False, normalise=method.is_normalised)
+    target, joined_guess = (torch.cat([side[name].flatten() for name in targets]) for side in (targets, guess))
+    projected = project(target, joined_guess, per_sample=False, normalise=method.is_normalised)
     parts = projected.split([t.numel() for t in targets.values()])
     return {name: part.reshape(targets[name].shape) for name, part in zip(targets, parts, strict=True)}
 
@@ -129,13 +137,13 @@ def _project_jointly(targets: Tensors, guess: Tensors, method: Method) -> Tensor
 def _on_span(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
     """Return T G⁺ G."""
     target = targets["output"]
-    along = guess["output"].reshape(len(target), -1)
+    rows = guess["output"].reshape(len(target), -1)
     if method.span_cutoff == "released":
-        inverse = torch.linalg.pinv(along, rtol=torch.finfo(torch.float32).eps * max(along.shape))
+        inverse = torch.linalg.pinv(rows, rtol=torch.finfo(torch.float32).eps * max(rows.shape))
     else:  # guesses of length 1, so that short ones do not pass for rounding errors
-        along = (along / along.norm(dim=1, keepdim=True)).nan_to_num()
-        inverse = torch.linalg.pinv(along, atol=smallest_singular_value(along.dtype))
-    return {"output": (target.reshape(along.shape) @ inverse @ along).reshape(target.shape)}
+        rows = (rows / rows.norm(dim=1, keepdim=True)).nan_to_num()
+        inverse = torch.linalg.pinv(rows, atol=compute_rounding_threshold(rows.dtype))
+    return {"output": (target.reshape(rows.shape) @ inverse @ rows).reshape(target.shape)}
 
 
 def _gradient(outputs: Tensor, inputs: Tensor, cotangent: Tensor | None = None) -> Tensor:
@@ -162,18 +170,18 @@ def contributions(block: nn.Module, inputs: Tensor, cotangent: Tensor) -> Tensor
     uses: list[tuple[nn.Module, Tensor, Tensor]] = []
     layers = [layer for layer in block.modules() if trainable(layer, recurse=False)]
 
-    def record(layer: nn.Module, given: tuple[Tensor, ...], outputs: Tensor) -> Tensor:
-        uses.append((layer, given[0], outputs))
+    def record(layer: nn.Module, layer_inputs: tuple[Tensor, ...], outputs: Tensor) -> Tensor:
+        uses.append((layer, layer_inputs[0], outputs))
         return outputs.clone()  # the next layer may change its inputs in place
 
     with forward_hooks(layers, record):
         outputs = block(inputs)
-    for layer, given, place in uses:
-        gradient = _gradient(outputs, place, cotangent)
-        again = layer.forward(given.detach())  # a separate graph, without earlier layers and hooks
+    for layer, layer_inputs, layer_outputs in uses:
+        gradient = _gradient(outputs, layer_outputs, cotangent)
+        recomputed = layer.forward(layer_inputs.detach())  # a separate graph, without earlier layers and hooks
         for sample in range(len(inputs)):
-            alone = torch.zeros_like(gradient)
-            alone[sample] = gradient[sample]
+            of_sample = torch.zeros_like(gradient)
+            of_sample[sample] = gradient[sample]
             for parameter in trainable(layer, recurse=False).values():
-                total[names[id(parameter)]][sample] += _gradient(again, parameter, alone)
+                total[names[id(parameter)]][sample] += _gradient(recomputed, parameter, of_sample)
     return total

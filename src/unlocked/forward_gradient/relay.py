@@ -1,4 +1,4 @@
-"""How an estimate reaches blocks in other processes."""
+"""The hooks by which a `Stage` exchanges activations and tangents with other processes during an estimate."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from typing import Any
 from torch import Tensor
 
 from unlocked.forward_gradient.passes import BlockPass, Tensors
-from unlocked.forward_gradient.spaces import Moving
+from unlocked.forward_gradient.spaces import Perturbation
 
 
 class Relay:
-    """The relay of a net whose blocks are all here. That of a `Stage` sends messages."""
+    """The hooks for a net in one process, which do nothing. `Stage` overrides them to send messages."""
 
     is_last = True  # whether the last of these blocks is the net's
     offset = 0  # blocks before these
 
-    def pass_on(self, step: BlockPass, labels: Any) -> None:
+    def pass_on(self, block_pass: BlockPass, labels: Any) -> None:
         """Called after the forward pass of each block."""
 
-    def defer(self, step: BlockPass, moving: Moving) -> Tensor:
+    def defer(self, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
         """Return 1 in place of the derivative of a loss that is computed elsewhere. `complete` multiplies by it."""
         raise NotImplementedError
 

@@ -48,11 +48,11 @@ def list_names(modules: Iterable[nn.Module | None]) -> set[str]:
     return {name for names in _find_receivers(modules).values() for name in names}
 
 
-def check_names(side: Side, known: Collection[str]) -> None:
+def check_names(side: Side, accepted: Collection[str]) -> None:
     """Raise `SettingError` for a side input that no module takes."""
     for name in side:
-        if name not in known and ANY not in known:
-            right = f"is no parameter of a block's forward; they take {', '.join(sorted(known)) or 'none'}"
+        if name not in accepted and ANY not in accepted:
+            right = f"is no parameter of a block's forward; they take {', '.join(sorted(accepted)) or 'none'}"
             raise SettingError("side input", name, right)
 
 
@@ -62,11 +62,15 @@ def passing(side: Side, modules: Iterable[nn.Module | None]) -> Iterator[None]:
     with ExitStack() as stack:
         for module, names in _find_receivers(modules if side else ()).items():
             if taken := {name: value for name, value in side.items() if name in names or ANY in names}:
-                stack.enter_context(module.register_forward_pre_hook(partial(_add, taken), with_kwargs=True))
+                stack.enter_context(
+                    module.register_forward_pre_hook(partial(_add_side_inputs, taken), with_kwargs=True)
+                )
         yield
 
 
-def _add(side: Side, _: nn.Module, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> tuple[Any, Side]:
+def _add_side_inputs(
+    side: Side, _: nn.Module, arguments: tuple[Any, ...], named: Mapping[str, Any]
+) -> tuple[Any, Side]:
     return arguments, {**side, **named}
 
 
@@ -78,7 +82,7 @@ def _find_receivers(modules: Iterable[nn.Module | None]) -> dict[nn.Module, list
             continue
         forward = module.shared.model.forward if isinstance(module, ModelPart) else module.forward
         parameters = [*inspect.signature(forward).parameters.values()][1:]
-        if names := [ANY if one.kind is one.VAR_KEYWORD else one.name for one in parameters]:
+        if names := [ANY if parameter.kind is parameter.VAR_KEYWORD else parameter.name for parameter in parameters]:
             receivers[module] = names
         elif isinstance(module, (nn.Sequential, nn.ModuleList, Predsim)):
             receivers |= _find_receivers(module.children())

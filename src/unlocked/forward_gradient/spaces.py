@@ -17,7 +17,7 @@ from unlocked.errors import SettingError
 from unlocked.forward_gradient import projection
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import (
-    UNKNOWN,
+    NO_SAMPLE_GRADIENTS,
     BlockPass,
     Tensors,
     copy_if_modified,
@@ -26,14 +26,14 @@ from unlocked.forward_gradient.passes import (
     trainable,
     uses_batch_statistics,
 )
-from unlocked.forward_gradient.per_sample import Contributions, Use, is_known, unlike_itself
+from unlocked.forward_gradient.per_sample import Contributions, Use, explain_unsupported, has_closed_form
 from unlocked.forward_gradient.projection import scale
 
 Vector: TypeAlias = Any  # target or guess for one tensor of a space: a tensor, or `Contributions`
 
 
-class Moving(NamedTuple):
-    """A block's `outputs` as a function of tensors that are `at` a point and move `along` a direction."""
+class Perturbation(NamedTuple):
+    """The arguments of a Jacobian-vector product: the block's `outputs` as a function, its point and its tangent."""
 
     outputs: Callable[[Any], Tensor]
     at: Any
@@ -62,13 +62,13 @@ class AveragedWeight:
         """
         return set()
 
-    def read(self, step: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
+    def to_vectors(self, block_pass: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
         """Convert the gradient `cotangent` at the block's output into vectors of the space, keyed by name."""
-        return step.with_zeros(step.parameter_gradients(cotangent))
+        return block_pass.fill_zeros(block_pass.parameter_gradients(cotangent))
 
-    def shapes(self, step: BlockPass) -> dict[str, Sequence[int]]:
+    def shapes(self, block_pass: BlockPass) -> dict[str, Sequence[int]]:
         """Return the shapes of the tensors of the space, in the order in which random guesses are drawn."""
-        return {name: p.shape for name, p in step.parameters.items()}
+        return {name: p.shape for name, p in block_pass.parameters.items()}
 
     def inner(self, guess: Vector, others: Sequence[Vector]) -> list[Tensor]:
         """Return <G, V> for each V of `others`: (N,) in a per-sample space, else ()."""
@@ -78,15 +78,15 @@ class AveragedWeight:
         """Return `c G`, already summed over samples if `gradients` only needs the sum."""
         return scale(coefficient, guess)
 
-    def summed(self, vector: Vector, ones: Tensor) -> Tensor:
+    def sum_samples(self, vector: Vector, ones: Tensor) -> Tensor:
         """Return the sum of a vector over samples, in a per-sample space. `ones` is a tensor of ones, (N,)."""
         return vector.sum(0)
 
-    def gradients(self, step: BlockPass, tensors: Tensors) -> Tensors:
+    def gradients(self, block_pass: BlockPass, tensors: Tensors) -> Tensors:
         """Convert weighted guesses into the gradients of the block's parameters, without those that it did not use."""
-        return step.of_used(tensors)
+        return block_pass.select_used(tensors)
 
-    def moving(self, step: BlockPass, guesses: Mapping[str, Vector]) -> Moving:
+    def perturb(self, block_pass: BlockPass, guesses: Mapping[str, Vector]) -> Perturbation:
         """Return how the block's outputs depend on tensors of the space that move along their guesses.
 
         In a per-sample space, what moves is the multiple (N,) of its guess that is added for each sample. Only this
@@ -94,15 +94,15 @@ class AveragedWeight:
         """
 
         def outputs(moved: Tensors) -> Tensor:
-            inputs = copy_if_modified(step.block, step.inputs.detach())
-            return pick_logits(functional_call(step.block, moved, (inputs,)))
+            inputs = copy_if_modified(block_pass.block, block_pass.inputs.detach())
+            return pick_logits(functional_call(block_pass.block, moved, (inputs,)))
 
-        at = {name: step.parameters[name].detach() for name in guesses}
-        return Moving(outputs, at, {name: guess.to(at[name]) for name, guess in guesses.items()})
+        at = {name: block_pass.parameters[name].detach() for name in guesses}
+        return Perturbation(outputs, at, {name: guess.to(at[name]) for name, guess in guesses.items()})
 
-    def _move_by_amount(self, step: BlockPass, outputs: Callable[[Tensor], Tensor]) -> Moving:
-        zeros = step.outputs.new_zeros(len(step.inputs) if self.per_sample else ())
-        return Moving(outputs, zeros, torch.ones_like(zeros))
+    def _perturb_by_amount(self, block_pass: BlockPass, outputs: Callable[[Tensor], Tensor]) -> Perturbation:
+        zeros = block_pass.outputs.new_zeros(len(block_pass.inputs) if self.per_sample else ())
+        return Perturbation(outputs, zeros, torch.ones_like(zeros))
 
 
 class Activity(AveragedWeight):
@@ -116,18 +116,18 @@ class Activity(AveragedWeight):
     def __init__(self, averaged: bool) -> None:
         self.per_sample = not averaged
 
-    def read(self, step: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
+    def to_vectors(self, block_pass: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
         return {"output": cotangent}
 
-    def shapes(self, step: BlockPass) -> dict[str, Sequence[int]]:
-        return {"output": step.outputs.shape}
+    def shapes(self, block_pass: BlockPass) -> dict[str, Sequence[int]]:
+        return {"output": block_pass.outputs.shape}
 
-    def gradients(self, step: BlockPass, tensors: Tensors) -> Tensors:
-        return step.parameter_gradients(tensors["output"])
+    def gradients(self, block_pass: BlockPass, tensors: Tensors) -> Tensors:
+        return block_pass.parameter_gradients(tensors["output"])
 
-    def moving(self, step: BlockPass, guesses: Mapping[str, Vector]) -> Moving:
+    def perturb(self, block_pass: BlockPass, guesses: Mapping[str, Vector]) -> Perturbation:
         [guess] = guesses.values()
-        return self._move_by_amount(step, lambda amount: step.outputs.detach() + scale(amount, guess))
+        return self._perturb_by_amount(block_pass, lambda amount: block_pass.outputs.detach() + scale(amount, guess))
 
 
 class PerSampleWeight(AveragedWeight):
@@ -143,35 +143,39 @@ class PerSampleWeight(AveragedWeight):
     def check(self, block: nn.Module) -> set[str]:
         layers = [layer for layer in block.modules() if trainable(layer, recurse=False)]
         for layer in layers:
-            if why := unlike_itself(layer):
-                right = f"{why}, {UNKNOWN}"
+            if reason := explain_unsupported(layer):
+                right = f"{reason}, {NO_SAMPLE_GRADIENTS}"
                 raise SettingError("layer", type(layer).__name__, right)
-        unknown = [layer for layer in layers if not is_known(layer)]
+        unknown = [layer for layer in layers if not has_closed_form(layer)]
         for layer in filter(uses_batch_statistics, unknown):
-            right = f"mixes the samples of a batch in a way of its own, {UNKNOWN}"
+            right = f"mixes the samples of a batch in a way of its own, {NO_SAMPLE_GRADIENTS}"
             raise SettingError("layer", type(layer).__name__, right)
         return {type(layer).__name__ for layer in unknown}
 
-    def read(self, step: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
-        by_name = self._contributions(step, step.backpropagate(cotangent, [call.outputs for call in step.calls]))
+    def to_vectors(self, block_pass: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
+        by_name = self._collect_contributions(
+            block_pass, block_pass.backpropagate(cotangent, [call.outputs for call in block_pass.calls])
+        )
         for name, contributions in by_name.items():
-            if not contributions.uses and step.backpropagate(cotangent, [contributions.parameter])[0] is not None:
-                right = f"is used outside its layer's own forward pass, {UNKNOWN}"
+            if not contributions.uses and block_pass.backpropagate(cotangent, [contributions.parameter])[0] is not None:
+                right = f"is used outside its layer's own forward pass, {NO_SAMPLE_GRADIENTS}"
                 raise SettingError("parameter", name, right)
         return by_name
 
-    def _contributions(self, step: BlockPass, gradients: Sequence[Tensor | None]) -> dict[str, Contributions]:
+    def _collect_contributions(
+        self, block_pass: BlockPass, gradients: Sequence[Tensor | None]
+    ) -> dict[str, Contributions]:
         """Return the contributions keyed by parameter, for the gradients at the outputs of the layers' calls."""
-        by_name = {name: Contributions(p, len(step.inputs)) for name, p in step.parameters.items()}
-        of_parameter = {id(contributions.parameter): contributions for contributions in by_name.values()}
-        for call, gradient in zip(step.calls, gradients, strict=True):
-            at_outputs = step.outputs.new_zeros(()).expand(call.shape) if gradient is None else gradient
+        by_name = {name: Contributions(p, len(block_pass.inputs)) for name, p in block_pass.parameters.items()}
+        by_parameter_id = {id(contributions.parameter): contributions for contributions in by_name.values()}
+        for call, gradient in zip(block_pass.calls, gradients, strict=True):
+            at_outputs = block_pass.outputs.new_zeros(()).expand(call.shape) if gradient is None else gradient
             for local_name, parameter in trainable(call.layer, recurse=False).items():
-                of_parameter[id(parameter)].uses.append(Use(call, local_name, parameter, at_outputs))
+                by_parameter_id[id(parameter)].uses.append(Use(call, local_name, parameter, at_outputs))
         return by_name
 
-    def shapes(self, step: BlockPass) -> dict[str, Sequence[int]]:
-        return {name: (len(step.inputs), *p.shape) for name, p in step.parameters.items()}
+    def shapes(self, block_pass: BlockPass) -> dict[str, Sequence[int]]:
+        return {name: (len(block_pass.inputs), *p.shape) for name, p in block_pass.parameters.items()}
 
     def inner(self, guess: Vector, others: Sequence[Vector]) -> list[Tensor]:
         if isinstance(guess, Contributions):
@@ -182,28 +186,28 @@ class PerSampleWeight(AveragedWeight):
         ]
 
     def weigh(self, coefficient: Tensor, guess: Vector) -> Tensor:
-        is_formed = isinstance(guess, Tensor)
-        return projection.weighted_sum(coefficient, guess) if is_formed else guess.weighted(coefficient)
+        is_tensor = isinstance(guess, Tensor)
+        return projection.weighted_sum(coefficient, guess) if is_tensor else guess.sum_weighted(coefficient)
 
-    def summed(self, vector: Vector, ones: Tensor) -> Tensor:
+    def sum_samples(self, vector: Vector, ones: Tensor) -> Tensor:
         return self.weigh(ones, vector)
 
-    def moving(self, step: BlockPass, guesses: Mapping[str, Vector]) -> Moving:
+    def perturb(self, block_pass: BlockPass, guesses: Mapping[str, Vector]) -> Perturbation:
         [(name, guess)] = guesses.items()
         moved = guess
         if isinstance(guess, Tensor):
-            moved = self._contributions(step, [None] * len(step.calls))[name]
+            moved = self._collect_contributions(block_pass, [None] * len(block_pass.calls))[name]
         changes: dict[nn.Module, list[Tensor]] = {}  # of a layer's outputs, one per call
-        for use, change in zip(moved.uses, moved.responses(None if moved is guess else guess), strict=True):
+        for use, change in zip(moved.uses, moved.compute_responses(None if moved is guess else guess), strict=True):
             changes.setdefault(use.layer, []).append(change)
 
         def outputs(amount: Tensor) -> Tensor:
-            waiting = {layer: iter(several) for layer, several in changes.items()}
+            remaining = {layer: iter(layer_changes) for layer, layer_changes in changes.items()}
             # The changes were computed for unmoved inputs. The derivative at amount 0 is exact all the same.
-            with forward_hooks([*changes], lambda layer, _, outputs: outputs + scale(amount, next(waiting[layer]))):
-                return pick_logits(step.block(copy_if_modified(step.block, step.inputs.detach())))
+            with forward_hooks([*changes], lambda layer, _, outputs: outputs + scale(amount, next(remaining[layer]))):
+                return pick_logits(block_pass.block(copy_if_modified(block_pass.block, block_pass.inputs.detach())))
 
-        return self._move_by_amount(step, outputs)
+        return self._perturb_by_amount(block_pass, outputs)
 
 
 Space = AveragedWeight

@@ -53,20 +53,22 @@ def principal_directions(rows: Tensor, cutoff: str = "rounding") -> Tensor:
     With the cutoff `rounding`, the rows' norms do not matter, and only their rounding errors are dropped. `released`
     drops what `torch.linalg.pinv` does in float32: singular values below the largest times eps times the longer side.
     """
-    least = smallest_singular_value(rows.dtype)
+    threshold = compute_rounding_threshold(rows.dtype)
     rows = upcast(rows)
     largest = torch.maximum(rows.amax(1, keepdim=True), -rows.amin(1, keepdim=True))
     if not largest.isfinite().all():  # a training that diverges must go on to its loss of nan
         return torch.full_like(rows[:1], torch.nan)
     is_released = cutoff == "released"
-    rows = rows / _or_one(largest.max() if is_released else largest)  # so that squares neither overflow nor vanish
+    rows = rows / _replace_zeros(
+        largest.max() if is_released else largest
+    )  # so that squares neither overflow nor vanish
     if not is_released:
-        rows /= _or_one(torch.linalg.vector_norm(rows, dim=1, keepdim=True))
+        rows /= _replace_zeros(torch.linalg.vector_norm(rows, dim=1, keepdim=True))
     is_wide = rows.shape[1] >= len(rows)
     squares, vectors = torch.linalg.eigh(_gram(rows if is_wide else rows.T))
     rounding = squares[-1] * len(squares) * torch.finfo(squares.dtype).eps
     relative = torch.finfo(torch.float32).eps * max(rows.shape)
-    kept = squares > (squares[-1] * relative**2 if is_released else rounding.clamp_min(least**2))
+    kept = squares > (squares[-1] * relative**2 if is_released else rounding.clamp_min(threshold**2))
     if not is_wide:
         directions: Tensor = vectors[:, kept].T.to(rows)
         return directions
@@ -74,7 +76,7 @@ def principal_directions(rows: Tensor, cutoff: str = "rounding") -> Tensor:
     return weights @ rows
 
 
-def smallest_singular_value(dtype: torch.dtype) -> float:
+def compute_rounding_threshold(dtype: torch.dtype) -> float:
     """Return the singular value of guesses of length 1 below which a direction is taken for their rounding error."""
     return max(float(torch.finfo(dtype).eps ** (2 / 3)), 1e-6)
 
@@ -90,5 +92,5 @@ def _gram(rows: Tensor) -> Tensor:
     return gram
 
 
-def _or_one(lengths: Tensor) -> Tensor:
+def _replace_zeros(lengths: Tensor) -> Tensor:
     return torch.where(lengths > 0, lengths, 1)

@@ -9,7 +9,7 @@ from itertools import pairwise
 from torch import nn
 
 from unlocked.errors import SettingError, choose
-from unlocked.forward_gradient import layers, tracing
+from unlocked.forward_gradient import hugging_face, tracing
 from unlocked.forward_gradient.parts import Origin
 from unlocked.forward_gradient.passes import is_hugging_face
 
@@ -47,7 +47,7 @@ def split(model: nn.Module, at: Sequence[int | str] | int | str | None = None) -
         SettingError: If the model cannot be cut, or if the cuts are unknown, not in order, or at the start.
     """
     at = [at] if isinstance(at, (int, str)) else at
-    *blocks, classifier = parts = layers.cut(model, at) if is_hugging_face(model) else _cut(model, at or ())
+    *blocks, classifier = parts = hugging_face.cut(model, at) if is_hugging_face(model) else _cut(model, at or ())
     names = {parameter: name for name, parameter in model.named_parameters()}
     for index, part in enumerate(parts):
         part.origin = Origin(index, len(blocks), {names[parameter]: parameter for parameter in part.parameters()})
@@ -56,16 +56,16 @@ def split(model: nn.Module, at: Sequence[int | str] | int | str | None = None) -
 
 def _cut(model: nn.Module, at: Sequence[int | str]) -> list[nn.Module]:
     """Return the blocks and the classifier: runs of modules if the model is a chain, else stretches of its trace."""
-    units = _units(model)
+    units = _list_units(model)
     names = list(units)
-    known = dict.fromkeys(known for name in units for known in (name.partition(".")[0], name))
+    cut_points = dict.fromkeys(point for name in units for point in (name.partition(".")[0], name))
     cuts = [names[place] if isinstance(place, int) and 0 <= place < len(names) else str(place) for place in at]
-    is_inside = {*cuts} & {name for name, _ in model.named_modules()} - {*known}  # a cut inside a unit
+    is_inside = {*cuts} & {name for name, _ in model.named_modules()} - {*cut_points}  # a cut inside a unit
     if not units or is_inside or not _is_chain(model):
         return tracing.cut(model, cuts)
     starts = [0]
     for place in cuts:
-        name = choose("at", place, known)
+        name = choose("at", place, cut_points)
         starts.append(next(k for k, unit in enumerate(names) if unit == name or unit.startswith(f"{name}.")))
     if len(starts) < 2 or any(a >= b for a, b in pairwise(starts)):
         raise SettingError("at", list(at), "must name at least one cut, in the order of the modules, none at the start")
@@ -73,12 +73,12 @@ def _cut(model: nn.Module, at: Sequence[int | str]) -> list[nn.Module]:
     return [nn.Sequential(OrderedDict((name.replace(".", "_"), units[name]) for name in part)) for part in parts]
 
 
-def _units(model: nn.Module) -> dict[str, nn.Module]:
+def _list_units(model: nn.Module) -> dict[str, nn.Module]:
     """Return the modules of an `nn.Sequential` or a ResNet in order, keyed by name; nothing for other models.
 
     A module that occurs several times is returned several times.
     """
-    children = _children(model)
+    children = _list_children(model)
     if isinstance(model, nn.Sequential):
         return children
     stages = [child for name, child in children.items() if name.startswith("layer")]
@@ -86,11 +86,13 @@ def _units(model: nn.Module) -> dict[str, nn.Module]:
         return {}
     units: dict[str, nn.Module] = {}
     for name, child in children.items():
-        units |= {f"{name}.{k}": unit for k, unit in _children(child).items()} if child in stages else {name: child}
+        units |= (
+            {f"{name}.{k}": unit for k, unit in _list_children(child).items()} if child in stages else {name: child}
+        )
     return {**units, "avgpool": nn.Sequential(units["avgpool"], nn.Flatten()), "fc": units["fc"]}
 
 
-def _children(module: nn.Module) -> dict[str, nn.Module]:
+def _list_children(module: nn.Module) -> dict[str, nn.Module]:
     return {name: child for name, child in module._modules.items() if child is not None}
 
 
@@ -101,8 +103,10 @@ def _is_plain(module: nn.Module, forward: object) -> bool:
 
 
 def _is_chain(model: nn.Module) -> bool:
-    """Return whether a model that has `_units` does nothing but call them in order."""
-    its = {getattr(getattr(model, name, None), "__module__", "") for name in ("forward", "_forward_impl")}
-    if _is_plain(model, type(model).forward if its == {"torchvision.models.resnet"} else nn.Sequential.forward):
+    """Return whether a model does nothing but call the modules of `_list_units` in order."""
+    defining_modules = {getattr(getattr(model, name, None), "__module__", "") for name in ("forward", "_forward_impl")}
+    if _is_plain(
+        model, type(model).forward if defining_modules == {"torchvision.models.resnet"} else nn.Sequential.forward
+    ):
         return True
-    return tracing.calls_in_order(model, list(_children(model)), flattens=not isinstance(model, nn.Sequential))
+    return tracing.calls_in_order(model, list(_list_children(model)), flattens=not isinstance(model, nn.Sequential))

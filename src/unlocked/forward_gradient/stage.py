@@ -24,14 +24,14 @@ from unlocked.forward_gradient.passes import (
     BlockPass,
     Loss,
     Tensors,
-    auxiliary_loss,
+    compute_auxiliary_loss,
     copy_if_modified,
     frozen_statistics,
     run,
 )
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
-from unlocked.forward_gradient.spaces import Moving
+from unlocked.forward_gradient.spaces import Perturbation
 from unlocked.settings import plain
 
 _BY_BLOCK = ("blocks", "auxiliaries", "guess_auxiliaries")  # the parts of a state dict that are numbered by block
@@ -112,10 +112,10 @@ class Stage(ForwardGradient):
             raise
         settings = plain(method) | {"averaged": method.is_averaged, "normalise": method.is_normalised}
         settings["model"] = model is not None
-        own = settings, division.describe_share(self, model), len(blocks), super()._list_side_names()
-        of_stages, shares, counts, names = zip(*self._messages.exchange("start", own), strict=True)
-        _check_agreement(of_stages)
-        _check_unlocked(method)
+        description = settings, division.describe_share(self, model), len(blocks), super()._list_side_names()
+        all_settings, shares, counts, names = zip(*self._messages.exchange("start", description), strict=True)
+        _check_agreement(all_settings)
+        _check_no_backward_lock(method)
         division.check_division(shares)
         self._side_names: set[str] = set().union(*names)
         self._number_from(sum(counts[: self._messages.rank]))
@@ -123,7 +123,7 @@ class Stage(ForwardGradient):
         self._has_received = False
 
     def _number_from(self, offset: int) -> None:
-        """Give the modules names that no other stage uses."""
+        """Name the blocks and auxiliary nets by their numbers in the whole net."""
         self.relay.offset = offset
         for part in _BY_BLOCK:
             if (modules := getattr(self, part)) is not None:
@@ -207,10 +207,10 @@ class Stage(ForwardGradient):
 
         It loads into the `model` that was given or, without one, into a `ForwardGradient` of all blocks.
         """
-        own = tree_map_only(Tensor, lambda tensor: tensor.to("cpu", copy=True), dict(self.state_dict()))
+        state = tree_map_only(Tensor, lambda tensor: tensor.to("cpu", copy=True), dict(self.state_dict()))
         if self._names is not None:
-            own = {name: own[key] for name, key in self._names.items()}
-        parts = self._messages.exchange("gather_state_dict", own)
+            state = {name: state[key] for name, key in self._names.items()}
+        parts = self._messages.exchange("gather_state_dict", state)
         whole = {key: value for part in parts for key, value in part.items()}
         if self._names is None and (keys := [key for key in whole if key.startswith(_GUESS_STATES)]):
             whole[keys[0]] = [state for key in keys for state in whole.pop(key)]
@@ -278,23 +278,25 @@ class _StageRelay(Relay):
         chain = nn.ModuleList([self._stage.blocks, self._stage.auxiliaries[-1] if self.is_last else None])
         return [module for module in chain.modules() if isinstance(module, ModelPart)]
 
-    def pass_on(self, step: BlockPass, labels: Any) -> None:
-        if step.index == len(self._stage.blocks) - 1:
-            self.send_outputs("backward", step.outputs, labels)
+    def pass_on(self, block_pass: BlockPass, labels: Any) -> None:
+        if block_pass.index == len(self._stage.blocks) - 1:
+            self.send_outputs("backward", block_pass.outputs, labels)
 
-    def defer(self, step: BlockPass, moving: Moving) -> Tensor:
+    def defer(self, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
         with torch.no_grad(), frozen_statistics(self._stage):
-            self._tangents[self.offset + step.index] = compute_jvp(
-                lambda moved: self._follow(moving.outputs(moved), step.index + 1), moving.at, moving.along
+            self._tangents[self.offset + block_pass.index] = compute_jvp(
+                lambda moved: self._run_from(perturbation.outputs(moved), block_pass.index + 1),
+                perturbation.at,
+                perturbation.along,
             )
-        return step.outputs.new_ones(())
+        return block_pass.outputs.new_ones(())
 
-    def _follow(self, features: Tensor, first: int, labels: Any = None) -> Tensor:
+    def _run_from(self, features: Tensor, first: int, labels: Any = None) -> Tensor:
         """Run features through the blocks from the `first` on. The last stage returns the loss."""
         for block in self._stage.blocks[first:]:
             features = run(block, copy_if_modified(block, features))
         return (
-            auxiliary_loss(self._stage.auxiliaries[-1], features, labels, self._stage.loss)[0]
+            compute_auxiliary_loss(self._stage.auxiliaries[-1], features, labels, self._stage.loss)[0]
             if self.is_last
             else features
         )
@@ -306,7 +308,7 @@ class _StageRelay(Relay):
         earlier = self.receive("tangents")[1] if messages.rank else []
         with torch.no_grad(), frozen_statistics(self._stage):
             by_stage = tree_map_only(
-                Tensor, lambda tangent: compute_jvp(lambda at: self._follow(at, 0, labels), inputs, tangent), earlier
+                Tensor, lambda tangent: compute_jvp(lambda at: self._run_from(at, 0, labels), inputs, tangent), earlier
             )
         if self.is_last:
             for stage, derivatives in enumerate(by_stage):
@@ -317,7 +319,7 @@ class _StageRelay(Relay):
         for index, derivative in messages.receive(messages.size - 1, "derivatives")[1].items():
             for tensors in (gradients, coefficients):
                 tensors |= {
-                    name: derivative * one for name, one in tensors.items() if name.startswith(f"blocks.{index}.")
+                    name: derivative * tensor for name, tensor in tensors.items() if name.startswith(f"blocks.{index}.")
                 }
 
 
@@ -344,7 +346,7 @@ def _needs_tangents(method: Method) -> bool:
     return method.trains_blocks and (method.of_target.uses_net or method.of_target.uses_next)
 
 
-def _check_unlocked(method: Method) -> None:
+def _check_no_backward_lock(method: Method) -> None:
     """Raise `SettingError` if a method needs more from later stages than one number per block."""
     if method.of_guess.source == "error":
         raise SettingError("guess", method.guess, "needs the last stage's error: take a local or a random guess")
@@ -361,13 +363,13 @@ def _check_unlocked(method: Method) -> None:
 
 
 def _match_names(stage: nn.Module, model: nn.Module) -> dict[str, str]:
-    """Return the keys in a stage's state dict by those of the same tensors in the model's."""
+    """Map the keys of the model's state dict to those of the same tensors in the stage's."""
     keys = {id(tensor): key for key, tensor in stage.state_dict(keep_vars=True).items()}
     return {name: keys[id(tensor)] for name, tensor in model.state_dict(keep_vars=True).items() if id(tensor) in keys}
 
 
 def _renumber(key: str, offset: int) -> str:
-    """Return the key that one of a stage whose blocks were numbered from 0 has now."""
+    """Shift the block number in a key of version 1, which counted from 0 in every stage."""
     part, number, *rest = key.split(".")
     if part == _GUESS_STATES:
         return f"{part}_{offset}.{number}"

@@ -59,7 +59,7 @@ class Target:
 
 
 TARGETS: dict[str, Target] = {}  # in order of registration
-SHIPPED: set[str] = set()  # built-in targets; only others can be replaced
+BUILT_IN: set[str] = set()  # built-in targets; only others can be replaced
 
 
 def list_common_checks(entry: Any) -> tuple[tuple[object, str], ...]:
@@ -70,7 +70,7 @@ def list_common_checks(entry: Any) -> tuple[tuple[object, str], ...]:
     )
 
 
-def with_look(kind: str, entry: Any) -> Any:
+def add_label_and_colour(kind: str, entry: Any) -> Any:
     """Return a guess or target with a label and a colour."""
     set_look(kind, entry.name, entry.label, entry.colour)
     if entry.label and entry.colour:
@@ -87,16 +87,17 @@ def register(target: Target) -> None:
     Raises:
         SettingError: If the name belongs to a built-in target, or if the fields are invalid or contradict each other.
     """
-    losses = [None, *["net"] * target.uses_net, *["head"] * target.uses_heads, *["next"] * target.uses_next]
+    is_used = {"net": target.uses_net, "head": target.uses_heads, "next": target.uses_next}
+    losses = [loss for loss in is_used if is_used[loss]]
     check(
         "target",
         target.name,
-        SHIPPED or TARGETS,
+        BUILT_IN or TARGETS,
         *list_common_checks(target),
-        (len(losses) == 1, "must come from somewhere: uses_net, uses_heads, uses_next"),
-        (target.loss not in losses, "needs as loss: net, head, next (one that it uses), or None"),
+        (not losses, "must come from somewhere: uses_net, uses_heads, uses_next"),
+        (target.loss not in (None, *losses), "needs as loss: net, head, next (one that it uses), or None"),
     )
-    TARGETS[target.name] = with_look("target", target)
+    TARGETS[target.name] = add_label_and_colour("target", target)
 
 
 names = TARGETS.keys
@@ -104,5 +105,15 @@ get = TARGETS.__getitem__
 
 register(Target("global", "global", "#000000", "backpropagation", uses_net=True, loss="net"))
 register(Target("local", "local", "#CC79A7", "local learning", lambda _whole, own: own, uses_heads=True, loss="head"))
-register(Target("intermediate", "intermediate", "#E69F00", "", lambda *given: given[2], uses_next=True, loss="next"))
-SHIPPED.update(TARGETS)
+register(
+    Target(
+        "intermediate",
+        "intermediate",
+        "#E69F00",
+        "",
+        lambda _whole, _own, of_next: of_next,
+        uses_next=True,
+        loss="next",
+    )
+)
+BUILT_IN.update(TARGETS)

@@ -127,7 +127,7 @@ def test_schedules() -> None:
     for schedule in ("step", "proportional", "constant"):
         one = fresh(optim__schedule=schedule, **long)
         counted[schedule] = [
-            one.factor(number) for number in (0, one.total * 59 // 1000, one.total * 3 // 10, one.total - 1)
+            one.lr_factor(number) for number in (0, one.total * 59 // 1000, one.total * 3 // 10, one.total - 1)
         ]
     assert counted == {"step": [1, 1, 0.5, 0.125], "proportional": [1, 1, 0.5**5, 0.5**16], "constant": [1] * 4}
 
@@ -199,7 +199,7 @@ def test_accuracy_weighs_samples_alike(monkeypatch: pytest.MonkeyPatch) -> None:
     """The result does not depend on the batches of the evaluation, even if the last one is smaller."""
     run = tiny()
     data = digits()
-    scores = network.tested(network.build(run, data), run, data)
+    scores = network.copy_for_test(network.build(run, data), run, data)
     whole = network.accuracy_and_loss(scores, data.test)
     monkeypatch.setattr(network, "EVALUATION_BATCH", 7)
     for one, other in zip(whole, network.accuracy_and_loss(scores, data.test), strict=True):

@@ -24,7 +24,7 @@ from unlocked.vision.data.splits import Dataset
 SPACES = {"weight": ("weight", True), "weight_per_sample": ("weight", False), "activity": ("activity", False)}
 Metrics = dict[str, Any]
 DRAWS = 64  # random guesses in the activities over which the error is averaged
-FEW = 4  # limit on random guesses in every sample's weights, which are slow to draw
+MAX_PER_SAMPLE_DRAWS = 4  # limit on random guesses in every sample's weights, which are slow to draw
 
 
 class EstimatorError(ForwardTraining):
@@ -36,10 +36,10 @@ class EstimatorError(ForwardTraining):
     run: settings.EstimatorError
 
     def measure(self, spans: int) -> Measurement:
-        found = super().measure(spans)
+        measurement = super().measure(spans)
         if spans in (0, self.spans):
-            found.metrics.update(Comparison(self.run, self.data, self.net, found.step).metrics())
-        return found
+            measurement.metrics.update(Comparison(self.run, self.data, self.net, measurement.step).metrics())
+        return measurement
 
 
 class Comparison:
@@ -62,11 +62,11 @@ class Comparison:
         self.step = step
         order = seeding.generator(run.seed, "study").permutation(len(data.train))
         self.batch = data.train.batch(order[: run.optim.batch_size])  # not augmented
-        anew = seeding.integer(run.seed, "ntk of the error study", step)
+        ntk_seed = seeding.integer(run.seed, "ntk of the error study", step)
         self.heads = {
             "local": net.auxiliaries,
-            "ntk": network.auxiliaries(run, data, run.auxiliary, anew),
-            "fixed_ntk": network.auxiliaries(run, data, run.auxiliary, run.seed),  # initial weights of `net`
+            "ntk": network.build_auxiliaries(run, data, run.auxiliary, ntk_seed),
+            "fixed_ntk": network.build_auxiliaries(run, data, run.auxiliary, run.seed),  # initial weights of `net`
         }
         self.truth = self.estimate("global").gradients
 
@@ -86,7 +86,7 @@ class Comparison:
             self.heads.get(guess, self.net.auxiliaries),
             *self.batch,
             Method("global", guess, kind, averaged=averaged, normalise=normalise),
-            generator=network.noise(self.run, "error study", self.step, number),
+            generator=network.make_noise_generator(self.run, "error study", self.step, number),
             measure=measure,
         )
 
@@ -94,31 +94,35 @@ class Comparison:
         """Return all metrics."""
         parameters = [sum(p.numel() for p in block.parameters()) for block in self.net.blocks[:-1]]
         outputs = [features[0].numel() for features in passes.compute_block_inputs(self.net.blocks, self.batch[0])[1:]]
-        found: Metrics = {f"dimension/{name}": outputs if name == "activity" else parameters for name in SPACES}
+        metrics: Metrics = {f"dimension/{name}": outputs if name == "activity" else parameters for name in SPACES}
         for space in SPACES:
             for guess in self.heads:
-                one = self.estimate(guess, space, measure=True)
-                found |= aligned(f"{guess}/{space}", one) | compare(f"{guess}/{space}", one.gradients, self.truth)
-            found |= self.of_random(space)
-        return found
+                estimate = self.estimate(guess, space, measure=True)
+                metrics |= list_cosines(f"{guess}/{space}", estimate) | compare(
+                    f"{guess}/{space}", estimate.gradients, self.truth
+                )
+            metrics |= self.measure_random_guesses(space)
+        return metrics
 
-    def of_random(self, space: str) -> Metrics:
+    def measure_random_guesses(self, space: str) -> Metrics:
         """Return the metrics of random guesses in a space."""
-        found = aligned(f"random/{space}", self.estimate("random", space, 1, measure=True))
+        metrics = list_cosines(f"random/{space}", self.estimate("random", space, 1, measure=True))
         squares = []
         total: dict[str, Tensor] = {}
-        most = min(self.run.tangents, FEW) if space == "weight_per_sample" else self.run.tangents
-        for number in range(1, (max(most, DRAWS) if space == "activity" else most) + 1):
-            one = self.estimate("random", space, number).gradients
-            squares.append(compare("", one, self.truth)["relative_error/"])
-            total = {key: total[key] + value if total else value for key, value in one.items()}
-            if number <= most and number & (number - 1) == 0:
+        tangents = min(self.run.tangents, MAX_PER_SAMPLE_DRAWS) if space == "weight_per_sample" else self.run.tangents
+        for number in range(1, (max(tangents, DRAWS) if space == "activity" else tangents) + 1):
+            estimate = self.estimate("random", space, number).gradients
+            squares.append(compare("", estimate, self.truth)["relative_error/"])
+            total = {key: total[key] + value if total else value for key, value in estimate.items()}
+            if number <= tangents and number & (number - 1) == 0:
                 mean = {key: value / number for key, value in total.items()}
-                found |= compare(f"random/{space}/{number}", mean, self.truth)
-        of_one = torch.tensor(squares).square().mean(0) if space == "activity" else self.in_closed_form(space)
-        return found | {f"expected_error/random/{space}": of_one.sqrt().tolist()}
+                metrics |= compare(f"random/{space}/{number}", mean, self.truth)
+        squared_error = (
+            torch.tensor(squares).square().mean(0) if space == "activity" else self.compute_expected_error(space)
+        )
+        return metrics | {f"expected_error/random/{space}": squared_error.sqrt().tolist()}
 
-    def in_closed_form(self, space: str) -> Tensor:
+    def compute_expected_error(self, space: str) -> Tensor:
         """Return the mean squared relative error of one random guess in the weights, with one value per block.
 
         For a Gaussian guess v in d dimensions, `E‖<T, v> v - T‖²` is `(d + 1) ‖T‖²`, because the estimate is unbiased
@@ -132,12 +136,12 @@ class Comparison:
         return torch.stack(relative)
 
 
-def aligned(case: str, found: Estimate) -> Metrics:
+def list_cosines(case: str, estimate: Estimate) -> Metrics:
     """Return the cosine of target and guess for every block but the last."""
-    return {f"alignment/{case}": [found.measures["cosine", block] for block in range(len(found.losses) - 1)]}
+    return {f"alignment/{case}": [estimate.measures["cosine", block] for block in range(len(estimate.losses) - 1)]}
 
 
-def compare(case: str, found: dict[str, Tensor], truth: dict[str, Tensor]) -> Metrics:
+def compare(case: str, gradients: dict[str, Tensor], truth: dict[str, Tensor]) -> Metrics:
     """Return cosine and relative error between estimated and true gradients, for every block but the last.
 
     All tensors of a block are joined.
@@ -146,7 +150,7 @@ def compare(case: str, found: dict[str, Tensor], truth: dict[str, Tensor]) -> Me
     error = []
     for block in range(len({name.split(".")[1] for name in truth if name.startswith("blocks.")}) - 1):
         names = [name for name in truth if name.startswith(f"blocks.{block}.")]
-        estimated, true = (torch.cat([side[name].flatten() for name in names]) for side in (found, truth))
+        estimated, true = (torch.cat([side[name].flatten() for name in names]) for side in (gradients, truth))
         cosine.append(float(torch.cosine_similarity(estimated, true, dim=0)))
         error.append(float((estimated - true).norm() / true.norm()))
     return {f"error_cosine/{case}": cosine, f"relative_error/{case}": error}

@@ -52,13 +52,13 @@ class Net(nn.Module):
     def forward(self, features: Tensor) -> Tensor:
         """Return the scores of all auxiliary nets, then of the probes: images (N, C, H, W) to (nets, N, classes)."""
         scores = []
-        of_probes = []
+        probe_scores = []
         for block, head, probe in zip_longest(self.blocks, self.auxiliaries, self.probes or ()):
             features = block(features)
             scores.append(head(copy_if_modified(head, features)))
             if probe is not None:
-                of_probes.append(probe(features))
-        return torch.stack(scores + of_probes)
+                probe_scores.append(probe(features))
+        return torch.stack(scores + probe_scores)
 
 
 def build(run: ForwardRun, data: Dataset) -> Net:
@@ -67,21 +67,21 @@ def build(run: ForwardRun, data: Dataset) -> Net:
     Blocks, auxiliary nets and guess nets are seeded separately, so methods with the same seed start from the same
     blocks. Probes start as auxiliary nets of their kind do.
     """
-    own = None
+    guess_nets = None
     probes = None
     if isinstance(run, Trained) and run.probes:
-        probes = auxiliaries(run, data, run.probes, run.seed)[:-1]
+        probes = build_auxiliaries(run, data, run.probes, run.seed)[:-1]
     if isinstance(run, Trained) and run.method.has_guess_nets:
-        own = auxiliaries(run, data, run.heads, seeding.integer(run.seed, "guess auxiliaries"))
-    body = _blocks(run, data).modules.to(run.runtime.device)
-    net = Net(body, auxiliaries(run, data, run.heads, run.seed), own, probes)
+        guess_nets = build_auxiliaries(run, data, run.heads, seeding.integer(run.seed, "guess auxiliaries"))
+    body = _build_blocks(run, data).modules.to(run.runtime.device)
+    net = Net(body, build_auxiliaries(run, data, run.heads, run.seed), guess_nets, probes)
     if isinstance(run, Trained) and run.method.of_guess.takes_block:
         net.guess_states = GuessStates(len(body))
     return net
 
 
 def has_users_code(run: ForwardRun) -> bool:
-    """Return whether a part of the net or of the method is a user's, about which nothing may be assumed."""
+    """Return whether a part of the net or of the method is a user's plugin."""
     names = {
         "model": run.model.name,
         "auxiliary net": run.heads,
@@ -92,29 +92,29 @@ def has_users_code(run: ForwardRun) -> bool:
 
 
 def is_channels_last(run: Trained) -> bool:
-    """Return whether tensors have this memory layout, in which users' code could not `view` them."""
+    """Return whether the run uses channels_last. Runs with plugins do not, as their code may call `view`."""
     return run.runtime.channels_last and not has_users_code(run)
 
 
-def auxiliaries(run: ForwardRun, data: Dataset, name: str, seed: int) -> nn.ModuleList:
+def build_auxiliaries(run: ForwardRun, data: Dataset, name: str, seed: int) -> nn.ModuleList:
     """Build the auxiliary nets of kind `name` for the run's blocks, and the classifier, on the run's device.
 
     `seed` is the seed of their initial weights.
     """
     released = run.model.auxiliaries == "as_released"
     options: dict[str, Any] = {"released": released, "width": run.model.auxiliary_width, "size": data.size}
-    drawn = auxiliary.build_all(name, _blocks(run, data), classes=data.classes, seed=seed, **options)
+    drawn = auxiliary.build_all(name, _build_blocks(run, data), classes=data.classes, seed=seed, **options)
     return drawn.to(run.runtime.device)
 
 
-def _blocks(run: ForwardRun, data: Dataset) -> blocks.Blocks:
+def _build_blocks(run: ForwardRun, data: Dataset) -> blocks.Blocks:
     model = run.model
     seed = run.seed
     options: dict[str, Any] = {"width": model.width, "init": model.init, "stem": model.stem}
     return blocks.build(model.name, channels=data.channels, seed=seed, **options)
 
 
-def execute_as_set_(net: Net, run: Trained) -> None:
+def apply_runtime_(net: Net, run: Trained) -> None:
     """Set the memory layout of the net and compile its blocks, in place, as the run's `runtime` specifies.
 
     The parameters keep their names and values. Raises `SettingError` for compiling on a CPU, unless it is forced.
@@ -146,13 +146,13 @@ def redraw_(net: Net, run: Trained, *names: str | int) -> None:
         guesses.redraw_(nets, run.seed, *names, init=run.model.init)
 
 
-def noise(run: ForwardRun, *names: str | int) -> torch.Generator:
+def make_noise_generator(run: ForwardRun, *names: str | int) -> torch.Generator:
     """Return the generator of a random guess on the run's device, seeded by the run's seed and `names`."""
     generator = torch.Generator(run.runtime.device)
     return generator.manual_seed(seeding.integer(run.seed, "noise", *names))
 
 
-def estimated(
+def estimate_gradients(
     net: Net, run: Trained, images: Tensor, labels: Tensor, *names: str | int, measure: bool = False, **options: Any
 ) -> Estimate:
     """Return the estimate of the run's method, with noise seeded by `names`. Measuring uses the mode `projection`."""
@@ -163,7 +163,7 @@ def estimated(
         images,
         labels,
         method,
-        generator=noise(run, *names),
+        generator=make_noise_generator(run, *names),
         guess_auxiliaries=net.guess_auxiliaries,
         guess_states=net.guess_states.states if net.guess_states else None,
         measure=measure,
@@ -173,10 +173,10 @@ def estimated(
 
 
 @contextmanager
-def testing(net: Net, run: Trained, data: Dataset) -> Iterator[Net]:
-    """Yield what `tested` returns. A built-in net serves itself, as copying a small one takes as long as its test."""
+def prepared_for_test(net: Net, run: Trained, data: Dataset) -> Iterator[Net]:
+    """Yield the net as `copy_for_test` would. Built-in nets are changed and restored, which is faster than a copy."""
     if has_users_code(run) or run.runtime.compile:
-        yield tested(net, run, data)
+        yield copy_for_test(net, run, data)
         return
     buffers = [(buffer, buffer.clone()) for buffer in net.buffers()]
     try:
@@ -187,7 +187,7 @@ def testing(net: Net, run: Trained, data: Dataset) -> Iterator[Net]:
             buffer.copy_(before)
 
 
-def tested(net: Net, run: Trained, data: Dataset) -> Net:
+def copy_for_test(net: Net, run: Trained, data: Dataset) -> Net:
     """Return a copy of the net for evaluation, in evaluation mode.
 
     Its BatchNorm statistics are those that the setting `test_statistics` selects.
@@ -207,15 +207,15 @@ def accuracy_and_loss(net: Net, split: Split | StreamedSplit) -> tuple[Tensor, T
     """Return accuracy (0 to 1) and mean cross-entropy (nats) of every block's auxiliary net over a split, (K,) each.
 
     Those of the probes follow, if there are any. All samples have the same weight, and images are not augmented.
-    `net` comes from `tested`.
+    `net` comes from `copy_for_test`.
     """
-    right = []
+    correct = []
     loss = []
     with torch.no_grad():
-        for part in torch.arange(len(split)).split(EVALUATION_BATCH):
-            images, labels = split.batch(part)
+        for indices in torch.arange(len(split)).split(EVALUATION_BATCH):
+            images, labels = split.batch(indices)
             scores = net(images).float()
-            each = cross_entropy(scores.flatten(0, 1), labels.repeat(len(scores)), reduction="none")
-            right.append((scores.argmax(2) == labels).sum(1))
-            loss.append(each.view(len(scores), -1).sum(1, dtype=torch.float64))
-    return sum(right).double() / len(split), sum(loss) / len(split)
+            losses = cross_entropy(scores.flatten(0, 1), labels.repeat(len(scores)), reduction="none")
+            correct.append((scores.argmax(2) == labels).sum(1))
+            loss.append(losses.view(len(scores), -1).sum(1, dtype=torch.float64))
+    return sum(correct).double() / len(split), sum(loss) / len(split)

@@ -33,7 +33,7 @@ from unlocked.vision import networks
 
 # Time of an estimate relative to backpropagation, by (space, source of the guess), without auxiliary nets. Measured on
 # one core with the 8-block net at width 1/2 and the global target, which takes a backward pass through all blocks.
-FACTORS = {
+STEP_COSTS = {
     ("activity", "noise"): 1.0,
     ("activity", "head"): 1.05,
     ("weight", "noise"): 0.9,
@@ -41,13 +41,13 @@ FACTORS = {
     ("weight_per_sample", "noise"): 2.8,
     ("weight_per_sample", "head"): 3.8,
 }
-LOCAL_TARGET = 0.75  # time with a local target, relative to the global one
-FROZEN = 0.4  # time with frozen blocks, relative to backpropagation
-FORWARD_MODE = 1.0  # time of a Jacobian-vector product through the whole net, relative to backpropagation
-TENSORS = 8  # rough number of parameter tensors in a block
-PER_BLOCK = {"cpu": 2.5e-3, "cuda": 1.5e-3}  # seconds per step and block that do not depend on the width
-SPAN = 1.1  # time with the projection on the span, relative to that on single guesses
-COMPARISON = 2.0  # time of measuring the estimate on a batch, relative to a training step
+LOCAL_TARGET_COST = 0.75  # time with a local target, relative to the global one
+FROZEN_COST = 0.4  # time with frozen blocks, relative to backpropagation
+JVP_COST = 1.0  # time of a Jacobian-vector product through the whole net, relative to backpropagation
+TENSORS_PER_BLOCK = 8  # rough number of parameter tensors in a block
+SECONDS_PER_BLOCK = {"cpu": 2.5e-3, "cuda": 1.5e-3}  # seconds per step and block that do not depend on the width
+SPAN_COST = 1.1  # time with the projection on the span, relative to that on single guesses
+MEASURING_COST = 2.0  # time of measuring the estimate on a batch, relative to a training step
 TARGET = "gradient to follow: of the net's loss (global), the block's own (local) or the next block's (intermediate)"
 
 
@@ -165,17 +165,21 @@ class ForwardRun(Run):
         """The kind of the auxiliary nets and, if there are any, of the probes."""
         return [self.heads, *filter(None, [getattr(self, "probes", None)])]
 
-    def what(self) -> list[str]:
+    def list_name_parts(self) -> list[str]:
         """Return the parts of the run's name that describe its method."""
         return [self.study]
 
     def slug(self) -> str:
         model = self.model
         probes = [f"{kind}probes" for kind in self.heads_and_probes[1:]]
-        width = [f"w{number(model.width)}"] * (model.width != 1)
-        of_heads = [] if model.auxiliary_width is None else [f"aw{number(model.auxiliary_width)}"]
-        stem = [f"{model.stem}stem"] * (model.stem != "small")
-        return "-".join([*self.what(), *probes, f"b{networks.NETWORKS[model.name].blocks}", *width, *of_heads, *stem])
+        parts = [*self.list_name_parts(), *probes, f"b{networks.NETWORKS[model.name].blocks}"]
+        if model.width != 1:
+            parts.append(f"w{number(model.width)}")
+        if model.auxiliary_width is not None:
+            parts.append(f"aw{number(model.auxiliary_width)}")
+        if model.stem != "small":
+            parts.append(f"{model.stem}stem")
+        return "-".join(parts)
 
     def cost_of(self, auxiliary: str | None = None) -> networks.Cost:
         """Return the cost of the net or, if their kind is given, of its auxiliary nets."""
@@ -189,7 +193,7 @@ class ForwardRun(Run):
             auxiliary_width=model.auxiliary_width,
         )
 
-    def costs(self, steps: int, factor: float, measured: float = 0, tested: int = 0) -> CostEstimate:
+    def estimate_cost(self, steps: int, factor: float, measured: float = 0, tested: int = 0) -> CostEstimate:
         """Estimate the cost of a run.
 
         Args:
@@ -203,18 +207,20 @@ class ForwardRun(Run):
         heads = networks.Cost(*map(sum, zip(*map(self.cost_of, self.heads_and_probes), strict=True)))
         kind = self.runtime.kind
         macs = 3 * net.forward_macs * factor + 3 * heads.forward_macs
-        each = (
-            PER_BLOCK[kind] * networks.NETWORKS[self.model.name].blocks
+        step_seconds = (
+            SECONDS_PER_BLOCK[kind] * networks.NETWORKS[self.model.name].blocks
             + macs * self.optim.batch_size / THROUGHPUT[kind]
         )
-        numbers = 4 * (net.parameters + heads.parameters)  # weights, gradients, guess and SGD buffer
-        numbers += (net.activations + heads.activations) * self.optim.batch_size + self.extra_numbers()
-        memory = PROCESS_MB + round((4 * numbers + self.data.bytes) / 2**20)
-        seconds = (steps + measured) * each + tested * (net.forward_macs + heads.forward_macs) / THROUGHPUT[kind]
+        values = 4 * (net.parameters + heads.parameters)  # weights, gradients, guess and SGD buffer
+        values += (net.activations + heads.activations) * self.optim.batch_size + self.count_extra_values()
+        memory = PROCESS_MB + round((4 * values + self.data.bytes) / 2**20)
+        seconds = (steps + measured) * step_seconds + tested * (net.forward_macs + heads.forward_macs) / THROUGHPUT[
+            kind
+        ]
         seconds += self.decoding_seconds((steps + measured) * self.optim.batch_size + tested)
         return CostEstimate(steps, round(seconds, 1), memory)
 
-    def extra_numbers(self) -> float:
+    def count_extra_values(self) -> float:
         """Return how many values are in memory besides weights, gradients, guess, SGD buffer and activations."""
         return 0
 
@@ -246,9 +252,9 @@ class Trained(ForwardRun):
 
     def check(self) -> None:
         super().check()
-        wanted = self.measure.batches * self.measure.batch_size
-        if wanted > self.data.images:
-            right = f"needs {wanted} images of {self.data.images}"
+        images = self.measure.batches * self.measure.batch_size
+        if images > self.data.images:
+            right = f"needs {images} images of {self.data.images}"
             raise SettingError("measure.batches", self.measure.batches, right)
         if self.optim.batch_size == 1 and self._normalises_single_values():
             right = "must be at least 2 with this stem or these probes: BatchNorm would have one value per channel"
@@ -276,9 +282,9 @@ class Trained(ForwardRun):
     def total_gradients(self) -> int:
         return total_gradients(self.optim.epochs, self.data.images, self.optim.batch_size)
 
-    def factor(self) -> float:
+    def relative_step_cost(self) -> float:
         """Return the time that an estimate takes in the blocks, relative to backpropagation."""
-        return 1.0 if self.target == "global" else LOCAL_TARGET
+        return 1.0 if self.target == "global" else LOCAL_TARGET_COST
 
     @property
     def evaluations(self) -> int:
@@ -288,13 +294,17 @@ class Trained(ForwardRun):
     @property
     def measured_batches(self) -> float:
         """Cost of comparing estimates with the true gradient over the whole run, in batches of training."""
-        return COMPARISON * self.evaluations * self.measure.batches * self.measure.batch_size / self.optim.batch_size
+        return (
+            MEASURING_COST * self.evaluations * self.measure.batches * self.measure.batch_size / self.optim.batch_size
+        )
 
     def estimate(self) -> CostEstimate:
         images = self.data.test_images
         if self.test_statistics == "recalibrate":
             images += self.evaluation.recalibration_batches * self.optim.batch_size
-        return self.costs(self.total_gradients, self.factor(), self.measured_batches, self.evaluations * images)
+        return self.estimate_cost(
+            self.total_gradients, self.relative_step_cost(), self.measured_batches, self.evaluations * images
+        )
 
 
 @dataclass(frozen=True)
@@ -304,7 +314,7 @@ class Backpropagation(Trained):
     target: str = setting("global", "the net's loss", names=("global",))
     guess: str = setting("global", "the target itself", names=("global",))
 
-    def what(self) -> list[str]:
+    def list_name_parts(self) -> list[str]:
         return ["backpropagation"]
 
 
@@ -315,11 +325,11 @@ class FrozenBlocks(Trained):
     target: str = setting("global", "the net's loss, for the last block", names=("global",))
     guess: str = setting("frozen", "none", names=("frozen",))
 
-    def what(self) -> list[str]:
+    def list_name_parts(self) -> list[str]:
         return ["frozen-blocks"]
 
-    def factor(self) -> float:
-        return FROZEN
+    def relative_step_cost(self) -> float:
+        return FROZEN_COST
 
 
 @dataclass(frozen=True)
@@ -330,7 +340,7 @@ class LocalLearning(Trained):
     guess: str = setting("local", "the target itself", names=("local",))
     auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.HEADS)
 
-    def what(self) -> list[str]:
+    def list_name_parts(self) -> list[str]:
         return [self.target, self.guess, self.auxiliary]
 
 
@@ -379,36 +389,43 @@ class Projected(Trained):
         )
 
     @property
-    def place(self) -> str:
+    def space_name(self) -> str:
         """Space and kind of coefficient, e.g. `weight_per_sample`."""
         usual = self.averaged == (self.space == "weight")
         kind = "" if usual else "_averaged" if self.averaged else "_per_sample"
-        return self.space + kind + "_per_block" * self.per_block
+        return self.space + kind + ("_per_block" if self.per_block else "")
 
-    def what(self) -> list[str]:
-        tangents = [f"{self.method.tangents}tangents"] * (self.method.tangents > 1)
-        special = [value for value in (self.method.distribution, self.mode) if value not in ("gaussian", "projection")]
-        heads = [self.heads] * hasattr(self, "auxiliary")
-        return [self.target, self.guess, self.place, *["span"] * self.span, *tangents, *special, *heads]
+    def list_name_parts(self) -> list[str]:
+        parts = [self.target, self.guess, self.space_name]
+        if self.span:
+            parts.append("span")
+        if self.method.tangents > 1:
+            parts.append(f"{self.method.tangents}tangents")
+        parts += [value for value in (self.method.distribution, self.mode) if value not in ("gaussian", "projection")]
+        if hasattr(self, "auxiliary"):
+            parts.append(self.heads)
+        return parts
 
-    def factor(self) -> float:
-        space = "activity" if self.space == "activity" else self.place
+    def relative_step_cost(self) -> float:
+        space = "activity" if self.space == "activity" else self.space_name
         factor = (
-            FACTORS[space.removesuffix("_per_block"), "noise" if guesses.get(self.guess).source == "noise" else "head"]
+            STEP_COSTS[
+                space.removesuffix("_per_block"), "noise" if guesses.get(self.guess).source == "noise" else "head"
+            ]
             * self.method.tangents
         )
-        factor *= LOCAL_TARGET if self.target == "local" else 1.0
-        factor *= SPAN if self.span else 1.0
+        factor *= LOCAL_TARGET_COST if self.target == "local" else 1.0
+        factor *= SPAN_COST if self.span else 1.0
         if self.mode == "forward_mode":
             samples = 1 if self.averaged else self.optim.batch_size
             samples *= self.optim.batch_size if self.span else 1  # for every principal direction
-            tensors = TENSORS if self.space == "weight" and not self.per_block else 1
+            tensors = TENSORS_PER_BLOCK if self.space == "weight" and not self.per_block else 1
             passes = 1 if self.method.of_target.loss == "next" else networks.NETWORKS[self.model.name].blocks / 2
-            factor += FORWARD_MODE * passes * samples * tensors
+            factor += JVP_COST * passes * samples * tensors
         return factor
 
-    def extra_numbers(self) -> float:
-        if self.place != "weight_per_sample":
+    def count_extra_values(self) -> float:
+        if self.space_name != "weight_per_sample":
             return 0
         return 3 * networks.NETWORKS[self.model.name].largest_block * self.cost_of().parameters * self.optim.batch_size
 

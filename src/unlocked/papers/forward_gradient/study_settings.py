@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from unlocked.papers.forward_gradient.settings import FACTORS, Trained
+from unlocked.papers.forward_gradient.settings import STEP_COSTS, Trained
 from unlocked.settings import setting
 from unlocked.vision import networks
 
@@ -21,8 +21,8 @@ class EstimatorError(Trained):
     auxiliary: str = setting("cnn", "auxiliary nets, which give every block a local loss", names=networks.HEADS)
     tangents: int = setting(1, "maximum number of random guesses that are averaged", least=1, most=100_000)
 
-    def factor(self) -> float:
-        return FACTORS["activity", "head"]
+    def relative_step_cost(self) -> float:
+        return STEP_COSTS["activity", "head"]
 
     @property
     def measured_batches(self) -> float:

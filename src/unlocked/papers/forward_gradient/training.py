@@ -35,7 +35,7 @@ def epoch_order(seed: int, epoch: int, images: int) -> np.ndarray:
     return seeding.generator(seed, "data order", epoch).permutation(images)
 
 
-def by_block(part: str, accuracy: Tensor, loss: Tensor, blocks: int | None = None) -> dict[str, Any]:
+def name_metrics(part: str, accuracy: Tensor, loss: Tensor, blocks: int | None = None) -> dict[str, Any]:
     """Return accuracy and loss as metrics of every block, and those of the last block as metrics of the net.
 
     Values after the first `blocks` are those of probes.
@@ -65,12 +65,12 @@ class ForwardTraining:
         self.run = run
         self.data = data
         self.net = network.build(run, data)
-        network.execute_as_set_(self.net, run)
+        network.apply_runtime_(self.net, run)
         self.named = dict(self.net.named_parameters())
         self._is_channels_last = network.is_channels_last(run)
-        first = {parameter: name for name, parameter in self.named.items()}
-        every = self.net.named_parameters(remove_duplicate=False)
-        self._shared = {name: first[parameter] for name, parameter in every if name not in self.named}
+        first_names = {parameter: name for name, parameter in self.named.items()}
+        all_parameters = self.net.named_parameters(remove_duplicate=False)
+        self._shared = {name: first_names[parameter] for name, parameter in all_parameters if name not in self.named}
         self.buffers: dict[str, Tensor] = {}  # SGD's momentum, for parameters that have been updated
         self.blocks = len(self.net.blocks)
         # loss and number of correct predictions of every block, then of every probe, summed since the last evaluation
@@ -109,25 +109,27 @@ class ForwardTraining:
         if self._is_channels_last:
             images = images.contiguous(memory_format=torch.channels_last)
         options: dict[str, Any] = {"precision": runtime.precision, "cosines": self.recent is not None}
-        found = network.estimated(self.net, self.run, images, labels, number, update_statistics=True, **options)
+        estimate = network.estimate_gradients(
+            self.net, self.run, images, labels, number, update_statistics=True, **options
+        )
         if self.recent:
-            self.recent.add(found)
+            self.recent.add(estimate)
         for name, first in self._shared.items():
-            if name in found.gradients:
-                found.gradients[first] = found.gradients.get(first, 0) + found.gradients[name]
+            if name in estimate.gradients:
+                estimate.gradients[first] = estimate.gradients.get(first, 0) + estimate.gradients[name]
         # parameters without a gradient are not updated at all, not even by weight decay or momentum
-        stepped = {name: parameter for name, parameter in self.named.items() if name in found.gradients}
-        lr = sgd.lr * self.factor(number)
-        optim.step_(stepped, found.gradients, self.buffers, lr, sgd.momentum, sgd.weight_decay)
-        self.sums[0, : self.blocks] += found.losses * len(labels)
-        self.sums[1, : self.blocks] += found.correct
-        if found.probe_losses is not None:
-            self.sums[0, self.blocks :] += found.probe_losses * len(labels)
-            self.sums[1, self.blocks :] += found.probe_correct
+        stepped = {name: parameter for name, parameter in self.named.items() if name in estimate.gradients}
+        lr = sgd.lr * self.lr_factor(number)
+        optim.step_(stepped, estimate.gradients, self.buffers, lr, sgd.momentum, sgd.weight_decay)
+        self.sums[0, : self.blocks] += estimate.losses * len(labels)
+        self.sums[1, : self.blocks] += estimate.correct
+        if estimate.probe_losses is not None:
+            self.sums[0, self.blocks :] += estimate.probe_losses * len(labels)
+            self.sums[1, self.blocks :] += estimate.probe_correct
         self.samples += len(labels)
-        self.notes = found.notes
+        self.notes = estimate.notes
 
-    def factor(self, number: int) -> float:
+    def lr_factor(self, number: int) -> float:
         """Return the schedule's factor on the learning rate at a step."""
         sgd = self.run.optim
         epochs = {"step": sgd.epochs, "proportional": 100, "constant": 0}[sgd.schedule]
@@ -148,9 +150,9 @@ class ForwardTraining:
         """Evaluate the net and every block, and compare target, guess, estimate and true gradient."""
         step = self.cuts[spans - 1].stop if spans else 0
         if self.recent and not step:  # at the paper's size, the test would delay the first loss by minutes
-            return self._place(self.alignment(step), step)
-        with network.testing(self.net, self.run, self.data) as tested:
-            metrics = by_block("test", *network.accuracy_and_loss(tested, self.data.test), self.blocks)
+            return self._make_measurement(self.alignment(step), step)
+        with network.prepared_for_test(self.net, self.run, self.data) as tested:
+            metrics = name_metrics("test", *network.accuracy_and_loss(tested, self.data.test), self.blocks)
         self.best = metrics["best_test_accuracy"] = max(self.best, metrics["test_accuracy"])
         since_last = self.glance(step)
         self.sums.zero_()
@@ -160,17 +162,17 @@ class ForwardTraining:
     def glance(self, gradients: int) -> Measurement:
         """Return accuracy and loss on the training batches since the last evaluation."""
         loss, accuracy = self.sums / self.samples
-        metrics = by_block("train", accuracy, loss, self.blocks) if self.samples else {}
-        return self._place(metrics, gradients)
+        metrics = name_metrics("train", accuracy, loss, self.blocks) if self.samples else {}
+        return self._make_measurement(metrics, gradients)
 
     def take_recent(self, gradients: int) -> Measurement | None:
         """Return the means over the latest training batches, if they are due."""
         every = self.run.runtime.log_every
         if not (self.recent and every) or gradients % every:
             return None
-        return self._place(self.recent.take_means(), gradients)
+        return self._make_measurement(self.recent.take_means(), gradients)
 
-    def _place(self, metrics: dict[str, Any], gradients: int) -> Measurement:
+    def _make_measurement(self, metrics: dict[str, Any], gradients: int) -> Measurement:
         return Measurement(metrics, gradients, gradients * self.run.optim.batch_size / len(self.data.train), gradients)
 
     @staticmethod
@@ -178,7 +180,7 @@ class ForwardTraining:
         return _join_blocks(network.build(run, data))
 
     def weights(self) -> nn.Module:
-        return _join_blocks(network.tested(self.net, self.run, self.data))
+        return _join_blocks(network.copy_for_test(self.net, self.run, self.data))
 
     def alignment(self, step: int) -> dict[str, Any]:
         """Compare target, guess, estimate and true gradient. Returns means over fixed batches.
@@ -188,12 +190,12 @@ class ForwardTraining:
         """
         values: dict[tuple[str, int], list[float]] = {}
         for number in range(self.run.measure.batches):
-            for (name, block), value in self._measured(step, number).items():
+            for (name, block), value in self._measure_batch(step, number).items():
                 if self.run.measure.tensors or "/" not in name:
                     values.setdefault((name, block), []).append(value)
         metrics: dict[str, Any] = {}
-        for (name, block), several in values.items():
-            mean = sum(several) / len(several)
+        for (name, block), batch_values in values.items():
+            mean = sum(batch_values) / len(batch_values)
             if block == measures.ALL_BLOCKS:
                 metrics[f"net_{name}"] = mean
             else:
@@ -201,7 +203,7 @@ class ForwardTraining:
                 metrics.setdefault(name, [math.nan] * (self.blocks - 1))[block] = mean
         return metrics
 
-    def _measured(self, step: int, number: int) -> measures.Measures:
+    def _measure_batch(self, step: int, number: int) -> measures.Measures:
         size = self.run.measure.batch_size
         net = self.net
         order = seeding.generator(self.run.seed, "measured batches").permutation(len(self.data.train))
@@ -211,7 +213,7 @@ class ForwardTraining:
         elif self.run.method.of_guess.redrawn:
             net = network.Net(net.blocks, *copy.deepcopy((net.auxiliaries, net.guess_auxiliaries)))
         network.redraw_(net, self.run, "measure", step, number)
-        return network.estimated(net, self.run, images, labels, "measure", step, number, measure=True).measures
+        return network.estimate_gradients(net, self.run, images, labels, "measure", step, number, measure=True).measures
 
     def counts(self) -> dict[str, Any]:
         """Return the number of gradient estimates in the whole run, and the notes on unusual computations."""

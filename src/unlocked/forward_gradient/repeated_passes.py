@@ -14,7 +14,7 @@ from torch.nn.modules.dropout import _DropoutNd
 
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError, one_line
-from unlocked.forward_gradient.passes import copy_if_modified, frozen_statistics, in_type_of, run
+from unlocked.forward_gradient.passes import cast_for, copy_if_modified, frozen_statistics, run
 
 
 @contextmanager
@@ -35,10 +35,10 @@ def forward_mode_context(
     Raises:
         SettingError: If torch cannot differentiate the net in forward mode.
     """
-    is_fast = mha.get_fastpath_enabled()
+    had_fastpath = mha.get_fastpath_enabled()
     mha.set_fastpath_enabled(False)
     try:
-        with sdpa_kernel(SDPBackend.MATH), same_draws([*blocks, *auxiliaries], inputs.device):
+        with sdpa_kernel(SDPBackend.MATH), replay_random_draws([*blocks, *auxiliaries], inputs.device):
             if rehearse and any(map(_has_random_layers, [*[*blocks][1:], *auxiliaries])):  # block 0 runs first anyway
                 _rehearse(blocks, auxiliaries, inputs)
             yield
@@ -48,30 +48,30 @@ def forward_mode_context(
             raise SettingError("mode", "forward_mode", right) from error
         raise
     finally:
-        mha.set_fastpath_enabled(is_fast)
+        mha.set_fastpath_enabled(had_fastpath)
 
 
 @contextmanager
-def same_draws(modules: Sequence[nn.Module], device: torch.device) -> Iterator[None]:
+def replay_random_draws(modules: Sequence[nn.Module], device: torch.device) -> Iterator[None]:
     """Make every module draw the same random numbers each time it runs inside this context.
 
     All other random numbers are drawn as if each module had run only once.
     """
     generators = TorchGenerators([device])
-    first: dict[nn.Module, list[Tensor]] = {}
-    outside: list[list[Tensor] | None] = []
+    first_states: dict[nn.Module, list[Tensor]] = {}
+    outer_states: list[list[Tensor] | None] = []
 
-    def before(module: nn.Module, _: Any) -> None:
-        now = generators.get_state()
-        outside.append(now if module in first else None)
-        generators.set_state(first.setdefault(module, now))
+    def rewind(module: nn.Module, _: Any) -> None:
+        state = generators.get_state()
+        outer_states.append(state if module in first_states else None)
+        generators.set_state(first_states.setdefault(module, state))
 
-    def after(*_: Any) -> None:
-        if (states := outside.pop()) is not None:
+    def restore(*_: Any) -> None:
+        if (states := outer_states.pop()) is not None:
             generators.set_state(states)
 
-    handles = [module.register_forward_pre_hook(before) for module in dict.fromkeys(modules)]
-    handles += [module.register_forward_hook(after) for module in dict.fromkeys(modules)]
+    handles = [module.register_forward_pre_hook(rewind) for module in dict.fromkeys(modules)]
+    handles += [module.register_forward_hook(restore) for module in dict.fromkeys(modules)]
     try:
         yield
     finally:
@@ -93,5 +93,5 @@ def _rehearse(blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inp
         for block in blocks:
             inputs = run(block, copy_if_modified(block, inputs))
             outputs.append(inputs)
-        for auxiliary, given in reversed([*zip(auxiliaries, outputs, strict=True)]):
-            auxiliary(copy_if_modified(auxiliary, in_type_of(auxiliary, given, None)[0]))
+        for auxiliary, features in reversed([*zip(auxiliaries, outputs, strict=True)]):
+            auxiliary(copy_if_modified(auxiliary, cast_for(auxiliary, features, None)[0]))

@@ -27,17 +27,20 @@ def cut(model: nn.Module, at: Sequence[int | str] | None) -> list[nn.Module]:
     """Cut a model before these layers, or after each if `at` is None. The last cut may name a module after them."""
     stack = Stack(model, _find_layers(model, at or ()))
     count = len(stack.layers)
-    places = {f"{stack.name}.{index}": index for index in range(count)} | dict.fromkeys(stack.around, count)
+    positions = {f"{stack.name}.{index}": index for index in range(count)} | dict.fromkeys(stack.neighbours, count)
     at = range(1, count + 1) if at is None else at
-    cuts = [place if isinstance(place, int) else places[choose("at", place, places)] for place in at]
+    cuts = [place if isinstance(place, int) else positions[choose("at", place, positions)] for place in at]
     if not cuts or any(a >= b for a, b in itertools.pairwise([0, *cuts, count + 1])):
         right = f"must be in order, from layer 1 of {stack.name} to their end, {count}: block 0 also has the embedding"
         raise SettingError("at", list(at), right)
-    before = [name for name, is_before in stack.around.items() if is_before and name != at[-1]]
-    after = [name for name in stack.around if name not in before]
+    before = [name for name, is_before in stack.neighbours.items() if is_before and name != at[-1]]
+    after = [name for name in stack.neighbours if name not in before]
     ranges = [range(*bounds) for bounds in itertools.pairwise([0, *cuts, count])]
-    others = [before, *[[]] * (len(cuts) - 1), after]
-    return [Layers(stack, index, own, others[index], index == len(cuts)) for index, own in enumerate(ranges)]
+    other_modules = {0: before, len(cuts): after}
+    return [
+        Layers(stack, index, layer_range, other_modules.get(index, ()), index == len(cuts))
+        for index, layer_range in enumerate(ranges)
+    ]
 
 
 def _find_layers(model: nn.Module, at: Sequence[int | str]) -> str:
@@ -52,10 +55,10 @@ def _find_layers(model: nn.Module, at: Sequence[int | str]) -> str:
 
 
 class Stack(SharedForward):
-    """A model and its list of layers, which has this `name`.
+    """A model and its `nn.ModuleList` of layers, whose dotted name is `name`.
 
     Attributes:
-        around: The names of the model's other modules, with whether they were registered before the layers.
+        neighbours: The names of the model's other modules, with whether they were registered before the layers.
     """
 
     def __init__(self, model: nn.Module, name: str) -> None:
@@ -64,29 +67,31 @@ class Stack(SharedForward):
         super().__init__(model, [model.get_submodule(holder) for holder in self.holders])
         self.name = name
         self.layers = model.get_submodule(name)
-        self.around: dict[str, bool] = {}
+        self.neighbours: dict[str, bool] = {}
         for holder, module, step in zip(self.holders, self.opened, steps, strict=True):
             children = [*module._modules]
             for child in children:
                 if child != step and module._modules[child] is not None:
-                    self.around[f"{holder}.{child}".lstrip(".")] = children.index(child) < children.index(step)
+                    self.neighbours[f"{holder}.{child}".lstrip(".")] = children.index(child) < children.index(step)
 
 
-class _Reached(Exception):
+class _CutReached(Exception):
     """Ends the model's `forward` at a cut."""
 
 
 class Layers(ModelPart):
-    """A part that runs its `own` layers. The first and the last also hold the `other` modules before and after them."""
+    """A part that runs a range of layers. The first part also holds the modules before them, the last those after."""
 
     shared: Stack
 
-    def __init__(self, stack: Stack, index: int, own: range, other: Sequence[str], is_last: bool) -> None:
+    def __init__(
+        self, stack: Stack, index: int, layer_range: range, other_modules: Sequence[str], is_last: bool
+    ) -> None:
         super().__init__(stack, index)
-        self.own = own
+        self.layer_range = layer_range
         self.is_last = is_last
         self.is_checked = False
-        for name in (*other, *(f"{stack.name}.{layer}" for layer in own)):
+        for name in (*other_modules, *(f"{stack.name}.{layer}" for layer in layer_range)):
             self._adopt(stack, f"model.{name}")
         if index == 0:
             # Forward mode replaces parameters in the part, and the model has to see that.
@@ -96,59 +101,67 @@ class Layers(ModelPart):
 
     def compile(self, *arguments: Any, **named: Any) -> None:
         """Compile the layers in place. The code around them cannot be compiled, as it skips and ends calls."""
-        for layer in self.own:
+        for layer in self.layer_range:
             self.shared.layers[layer].compile(*arguments, **named)
 
     def forward(self, inputs: Tensor, **side: Any) -> Any:
         return uncompiled(self._run)(inputs, side)
 
     def _run(self, inputs: Tensor, side: dict[str, Any]) -> Any:
-        batch, rest = inputs, None
+        batch, extra_outputs = inputs, None
         if self.index:
             if self.index not in self.shared.handed:
                 raise self._out_of_turn()
-            batch, side, rest = self.shared.handed[self.index]
-        outputs = self._call_model(batch, side, inputs, rest)
+            batch, side, extra_outputs = self.shared.handed[self.index]
+        outputs = self._call_model(batch, side, inputs, extra_outputs)
         if self.is_last:
             outputs = pick_logits(outputs)
         else:
-            outputs, rest = (outputs, None) if isinstance(outputs, Tensor) else (outputs[0], tuple(outputs[1:]))
-            rest = tree_map_only(Tensor, lambda tensor: _poison(tensor) if tensor.requires_grad else tensor, rest)
-            self.shared.handed[self.index + 1] = batch, side, rest
+            outputs, extra_outputs = (
+                (outputs, None) if isinstance(outputs, Tensor) else (outputs[0], tuple(outputs[1:]))
+            )
+            extra_outputs = tree_map_only(
+                Tensor, lambda tensor: _make_nan_like(tensor) if tensor.requires_grad else tensor, extra_outputs
+            )
+            self.shared.handed[self.index + 1] = batch, side, extra_outputs
         if self.index and not self.is_checked and torch.is_grad_enabled() and isinstance(outputs, Tensor):
             if outputs.isnan().any() and inputs.isfinite().all():
                 raise self._refuse("later layers get more than one tensor with a gradient from earlier ones")
             self.is_checked = True
         return outputs
 
-    def _call_model(self, batch: Tensor, side: dict[str, Any], inputs: Tensor, rest: tuple[Any, ...] | None) -> Any:
+    def _call_model(
+        self, batch: Tensor, side: dict[str, Any], inputs: Tensor, extra_outputs: tuple[Any, ...] | None
+    ) -> Any:
         """Return what this part's last layer returns or, for the classifier, the model.
 
-        `rest` is what a layer returns after its features, or None if it returns them alone.
+        `extra_outputs` is what a layer returns after its features, or None if it returns them alone.
         """
         generators = TorchGenerators([inputs.device])
-        drawn = generators.get_state()
-        turns = itertools.count()
+        random_state = generators.get_state()
+        call_counter = itertools.count()
         reached = []
 
         def call_layer(index: int, call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
-            if index != next(turns):
+            if index != next(call_counter):
                 raise self._refuse("it must call each layer once and in order, without layerdrop")
-            if index < self.own.start:
-                generators.set_state(drawn)  # the dropout of the embedding has had its turn
-                features = inputs if index == self.own.start - 1 else _poison(inputs)
-                return features if rest is None else (features, *rest)
+            if index < self.layer_range.start:
+                generators.set_state(random_state)  # the dropout of the embedding has had its turn
+                features = inputs if index == self.layer_range.start - 1 else _make_nan_like(inputs)
+                return features if extra_outputs is None else (features, *extra_outputs)
             outputs = call(*arguments, **named)
-            if index == self.own.stop - 1 and not self.is_last:
+            if index == self.layer_range.stop - 1 and not self.is_last:
                 reached.append(outputs)
-                raise _Reached
+                raise _CutReached
             return outputs
 
-        earlier = [self.shared.model.get_submodule(name) for name, is_before in self.shared.around.items() if is_before]
+        earlier = [
+            self.shared.model.get_submodule(name) for name, is_before in self.shared.neighbours.items() if is_before
+        ]
         with _intercepting(self.shared.layers, call_layer), frozen_statistics(*earlier if self.index else ()):
-            with suppress(_Reached):
+            with suppress(_CutReached):
                 reached.append(self.shared.model(batch, **side))
-            if next(turns) != self.own.stop:
+            if next(call_counter) != self.layer_range.stop:
                 raise self._refuse("it must call each layer once and in order, without layerdrop")
         return reached.pop()
 
@@ -166,6 +179,6 @@ def _intercepting(layers: nn.ModuleList, function: Callable[..., Any]) -> Iterat
         yield
 
 
-def _poison(tensor: Tensor) -> Tensor:
+def _make_nan_like(tensor: Tensor) -> Tensor:
     """Return NaN in this shape, without memory, in place of a value that the model should not need."""
     return torch.full((), torch.nan, dtype=tensor.dtype, device=tensor.device).expand(tensor.shape)

@@ -1,0 +1,170 @@
+"""Faster forward-mode derivatives of convolution and BatchNorm, and dropout with consistent masks.
+
+In forward mode, torch also convolves with tangents that are zero, and computes the derivative of BatchNorm with a
+series of elementwise operations. With batch statistics, the outputs w x̂ + b of one channel have this Jacobian with
+respect to its m inputs:
+
+    w (I − 11ᵀ/m − x̂x̂ᵀ/m) / σ
+
+It is symmetric, so its product with a tangent is what the backward pass computes from a cotangent, and torch has a
+fused kernel for that.
+
+Dropout is replaced so that it draws the same mask inside and outside of derivatives.
+"""
+
+from __future__ import annotations
+
+import functools
+import operator
+from collections.abc import Callable
+from typing import Any, TypeAlias
+
+import torch
+from torch import Tensor
+from torch.autograd import Function
+from torch.nn import functional
+from torch.overrides import TorchFunctionMode
+
+Tangent: TypeAlias = Tensor | None  # a tangent, or None if this input is constant
+
+
+class JvpRules(TorchFunctionMode):
+    """Context in which torch calls the functions in `REPLACEMENTS`, which suit forward mode, instead of its own.
+
+    Convolution, and BatchNorm with batch statistics, have no backward pass there.
+    """
+
+    def __torch_function__(self, function: Any, types: Any, arguments: Any = (), named: Any = None) -> Any:
+        return REPLACEMENTS.get(function, function)(*arguments, **named or {})
+
+
+def convolution(
+    original: Callable[..., Tensor],
+    input: Tensor,
+    weight: Tensor,
+    bias: Tensor | None = None,
+    *options: Any,
+    **named: Any,
+) -> Tensor:
+    """Run a convolution, such as `torch.conv2d`, with a faster forward-mode derivative."""
+
+    def convolve(inputs: Tensor, kernel: Tensor, bias: Tensor | None) -> Tensor:
+        return original(inputs, kernel, bias, *options, **named)
+
+    outputs: Tensor = _Convolution.apply(input, weight, bias, convolve)
+    return outputs
+
+
+def batch_norm(
+    input: Tensor,
+    running_mean: Tensor | None,
+    running_var: Tensor | None,
+    weight: Tensor | None = None,
+    bias: Tensor | None = None,
+    training: bool = False,
+    momentum: float = 0.1,
+    eps: float = 1e-5,
+) -> Tensor:
+    """Compute `torch.nn.functional.batch_norm`, with a faster forward-mode derivative for batch statistics."""
+    if not training or running_mean is not None:  # fixed statistics, or running ones to update in place
+        return functional.batch_norm(input, running_mean, running_var, weight, bias, training, momentum, eps)
+    outputs: Tensor = _BatchNorm.apply(input, weight, bias, eps)[0]
+    return outputs
+
+
+def dropout(
+    original: Callable[..., Tensor], input: Tensor, p: float = 0.5, training: bool = True, inplace: bool = False
+) -> Tensor:
+    """Run a dropout function so that it draws the same mask inside and outside of derivatives.
+
+    torch draws a mask in the order in which the inputs lie in memory but, inside derivatives, in the order of the
+    dimensions. The dimensions are therefore permuted into memory order first.
+    """
+    order = sorted(range(input.dim()), key=input.stride, reverse=True)
+    return original(input.permute(order), p, training, inplace).permute([order.index(k) for k in range(input.dim())])
+
+
+def unfused_rnn(original: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+    """Run an RNN unfused, because fused kernels lack forward-mode derivatives."""
+    backends = (torch.backends.mkldnn, torch.backends.cudnn)
+    before = [backend.enabled for backend in backends]
+    try:
+        for backend in backends:
+            backend.enabled = False
+        return original(*arguments, **named)
+    finally:
+        for backend, was_enabled in zip(backends, before, strict=True):
+            backend.enabled = was_enabled
+
+
+REPLACEMENTS: dict[Callable[..., Any], Callable[..., Any]] = {
+    functional.batch_norm: batch_norm,
+    **{original: functools.partial(convolution, original) for original in (torch.conv1d, torch.conv2d, torch.conv3d)},
+    **{original: functools.partial(dropout, original) for original in (functional.dropout, functional.alpha_dropout)},
+    **{
+        original: functools.partial(unfused_rnn, original)
+        for original in (torch.lstm, torch.gru, torch.rnn_tanh, torch.rnn_relu)
+    },
+}
+
+
+class _Convolution(Function):
+    generate_vmap_rule = True
+
+    @staticmethod
+    def forward(inputs: Tensor, kernel: Tensor, bias: Tensor | None, convolve: Callable[..., Tensor]) -> Tensor:
+        return convolve(inputs, kernel, bias)
+
+    @staticmethod
+    def setup_context(ctx: Any, inputs: tuple[Any, ...], output: Tensor) -> None:
+        features, kernel, _, ctx.convolve = inputs
+        ctx.shape = output.shape
+        ctx.set_materialize_grads(False)
+        ctx.save_for_forward(features, kernel)
+
+    @staticmethod
+    def jvp(ctx: Any, input_tangent: Tangent, kernel_tangent: Tangent, bias_tangent: Tangent, _: None) -> Tensor:
+        inputs, kernel = ctx.saved_tensors
+        parts: list[Tensor] = []
+        if input_tangent is not None:
+            parts.append(ctx.convolve(input_tangent, kernel, None))
+        if kernel_tangent is not None:
+            parts.append(ctx.convolve(inputs, kernel_tangent, bias_tangent))
+        elif bias_tangent is not None:
+            parts.append(bias_tangent.view(-1, *[1] * (kernel.dim() - 2)).expand(ctx.shape))
+        return functools.reduce(operator.add, parts)
+
+
+class _BatchNorm(Function):
+    """BatchNorm with batch statistics; returns the outputs, the mean and 1 / σ."""
+
+    generate_vmap_rule = True
+
+    @staticmethod
+    def forward(inputs: Tensor, weight: Tensor | None, bias: Tensor | None, eps: float) -> tuple[Tensor, ...]:
+        return torch.native_batch_norm(inputs, weight, bias, None, None, True, 0.0, eps)
+
+    @staticmethod
+    def setup_context(ctx: Any, inputs: tuple[Any, ...], output: tuple[Tensor, ...]) -> None:
+        features, weight, _, ctx.eps = inputs
+        ctx.set_materialize_grads(False)
+        ctx.mark_non_differentiable(*output[1:])
+        ctx.save_for_forward(features, weight, *output[1:])
+
+    @staticmethod
+    def jvp(
+        ctx: Any, input_tangent: Tangent, weight_tangent: Tangent, bias_tangent: Tangent, _: None
+    ) -> tuple[Tensor, None, None]:
+        inputs, weight, mean, inverse_std = ctx.saved_tensors
+        parts: list[Tensor] = []
+        if input_tangent is not None:
+            backward = torch.ops.aten.native_batch_norm_backward
+            output_mask = [True, False, False]
+            parts.append(
+                backward(input_tangent, inputs, weight, None, None, mean, inverse_std, True, ctx.eps, output_mask)[0]
+            )
+        if weight_tangent is None and bias_tangent is not None:
+            weight_tangent = torch.zeros_like(bias_tangent)  # None would mean a weight of one
+        if weight_tangent is not None:
+            parts.append(_BatchNorm.forward(inputs, weight_tangent, bias_tangent, ctx.eps)[0])
+        return functools.reduce(operator.add, parts), None, None
