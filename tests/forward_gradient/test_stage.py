@@ -94,11 +94,11 @@ def test_a_stage_is_an_ordinary_module(launch):
 
 @pytest.mark.parametrize("progresses", [True, False])
 def test_a_stage_waits_as_long_as_any_makes_progress(progresses):
-    """The transfer takes 100 looks at the progress, which are 25 timeouts."""
+    """The transfer takes 100 polls of the progress, which are 25 timeouts."""
     messages = Messages.__new__(Messages)
     messages._timeout = 1
     messages._store = mock.Mock(**{"add.side_effect": [look // 5 * progresses for look in range(100)]})
-    lane = mock.Mock(under_way=1, **{"outcomes.get.side_effect": [Empty] * 100 + ["arrived"]})
+    lane = mock.Mock(pending=1, **{"outcomes.get.side_effect": [Empty] * 100 + ["arrived"]})
     if progresses:
         assert messages._wait(lane) == "arrived"
     else:

@@ -148,7 +148,7 @@ class ForwardGradient(nn.Module):
         """
         inputs, side = self._check_batch(inputs, side)
         if labels is not None and torch.is_grad_enabled():
-            return uncompiled(self._loss)(inputs, labels, side)
+            return uncompiled(self._compute_loss)(inputs, labels, side)
         with side_inputs.passing(side, [self.blocks, self.auxiliaries]):
             for block in self.blocks:
                 inputs = run(block, inputs)

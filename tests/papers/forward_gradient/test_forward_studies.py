@@ -47,7 +47,7 @@ def test_the_error_of_random_guesses_in_closed_form_is_that_of_many() -> None:
         several = [study.estimate("random", space, number).gradients for number in range(draws)]
         errors = [estimator_error.compare("", one, study.truth)["relative_error/"] for one in several]
         simulated = torch.tensor(errors).square().mean(0)
-        torch.testing.assert_close(simulated, study.in_closed_form(space), rtol=0.3, atol=0)
+        torch.testing.assert_close(simulated, study.compute_expected_error(space), rtol=0.3, atol=0)
 
 
 def test_a_stopped_study_continues(tmp_path: Path) -> None:
