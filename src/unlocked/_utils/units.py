@@ -16,7 +16,7 @@ def human_time(seconds: float) -> str:
 
 def human_bytes(count: float) -> str:
     """Format a number of bytes in powers of 1000, e.g. `4.1 MB`."""
-    return str(format_size(float(f"{count:.2g}")))
+    return str(format_size(round(float(f"{count:.2g}")))).replace("KB", "kB")
 
 
 def format_fraction(value: float) -> str:
