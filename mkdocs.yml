@@ -11,7 +11,9 @@ hooks: [docs/mkdocs_hooks.py]
 exclude_docs: |
   mkdocs_hooks*
   write_api*
-not_in_nav: paper_figures/
+not_in_nav: |
+  paper_figures/
+  benchmarks/
 validation:
   links: { not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn }
 nav:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from mkdocs.structure.files import File
 
-LINKED = re.compile(r"\.\./((?:paper_figures|examples|notebooks)/[\w/.]+)")
+LINKED = re.compile(r"\.\./((?:paper_figures|benchmarks|examples|notebooks)/[\w/.]+)")
 
 
 def on_files(files, config):
@@ -18,4 +18,4 @@ def on_files(files, config):
 
 def on_page_markdown(markdown, **_):
     """Let links point to the copies. Pictures need no change, as each page has a folder of its own."""
-    return re.sub(r"]\(\.\./(paper_figures|examples|notebooks)/", r"](\1/", markdown)
+    return re.sub(r"]\(\.\./(paper_figures|benchmarks|examples|notebooks)/", r"](\1/", markdown)

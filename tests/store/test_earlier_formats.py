@@ -125,7 +125,7 @@ def test_tables_open() -> None:
         assert runs["group"].notna().all()
     verdicts = claims.read(STORED / "0.1.0" / "figures" / "reduced" / "claims" / "verdicts.csv")
     assert claims.as_text(verdicts).startswith("A1  supported: A²CiD² lowers")
-    shown = sources.as_built(STORED / "0.1.0" / "figures" / "reduced" / "acid" / "table_1", "table")
+    shown = sources._read_description(STORED / "0.1.0" / "figures" / "reduced" / "acid" / "table_1", "table")
     assert shown["table"].columns[0] == "method"
     assert shown["table"].rows[-1] == ("ring, n = 64", "207.67", "207.67", "14.30")
 
