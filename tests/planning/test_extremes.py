@@ -184,7 +184,7 @@ def test_any_overrides_are_a_plan_or_one_line(asked: list[tuple[str, Any]]) -> N
     """Overrides as given to `--set` either make a plan or give a one-line error."""
     try:
         plan = Plan("quick", [f"{name}={one}" for name, one in asked])
-        assert plan.describe()["total"]["runs"] == len(plan.runs)
+        assert plan.describe()["total"]["runs"] == len(plan.default_runs)
     except SettingError as error:
         event(one_line(error))
     else:
