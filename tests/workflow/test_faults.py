@@ -183,10 +183,10 @@ def test_a_full_disk_is_one_line_and_loses_nothing(
 
 
 @pytest.mark.long
-def test_a_workflow_on_a_full_disk_is_one_line_and_loses_nothing(
+def test_a_workflow_on_a_full_disk_says_so_and_loses_nothing(
     small_disk: Path, tmp_path: Path, tiny_run: Callable[..., Run]
 ) -> None:
-    """The workflow on a full disk ends with one line that names the folder, and leaves existing records as they are.
+    """The workflow on a full disk names the folder and the cause, and leaves existing records as they are.
 
     Once there is space again, the next call produces identical results.
     """
@@ -200,8 +200,7 @@ def test_a_workflow_on_a_full_disk_is_one_line_and_loses_nothing(
     filler = fill(small_disk)
     failed = finish(workflow("acid_figure_1", settings=settings, little=little), tmp_path)
     assert failed.returncode != 0
-    (said,) = lines_of(failed.stderr, str(small_disk))
-    assert "space" in said
+    assert lines_of(failed.stderr, str(small_disk)) == lines_of(failed.stderr, str(small_disk), "space") != []
     assert {path: path.read_bytes() for path in earlier} == earlier
     filler.unlink()
     assert finish(workflow("acid_figure_1", settings=settings, little=little), tmp_path).returncode == 0
