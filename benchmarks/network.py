@@ -345,11 +345,11 @@ def draw(found: dict[str, dict[str, list[Row]]], path: Path) -> None:
         ax.set_xlabel("wall-clock time (s)")
     for ax in axes[:, 0]:
         ax.set_ylabel("test accuracy (%)")
-    style.panel(axes.flat[: len(found)], [*found])
+    style.set_panel_titles(axes.flat[: len(found)], [*found])
     style.legend_below(figure, *axes[0, 0].get_legend_handles_labels(), columns=len(METHODS))
     figure.savefig(path, dpi=200, bbox_inches="tight")
     if path.suffix == ".png":
-        output.with_a_palette(path)
+        output.reduce_colours(path)
 
 
 # Speed and failures, on random data

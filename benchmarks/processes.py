@@ -35,10 +35,10 @@ from unlocked.gossip import AsyncGossip
 from unlocked.gossip.clock import Slowdown
 from unlocked.gossip.distributed.exchange import Memory
 from unlocked.gossip.distributed.wire import LOOPBACK, Channel, read
-from unlocked.items.measures import settled
+from unlocked.items.measures import mean_of_second_half
 from unlocked.papers import PAPERS
 from unlocked.papers.acid import settings as acid
-from unlocked.papers.acid.items.tables import distributions
+from unlocked.papers.acid.items.tables import tabulate_averaging_shares
 from unlocked.papers.acid.processes.training import ProcessTraining
 from unlocked.planning.config import RunFactory, load_scale
 from unlocked.store import integrity, record
@@ -362,10 +362,10 @@ def agreement(graph: str, rate: float, seeds: int, results: Path) -> pages.Rows:
     runner.train(runs, results)
     frames = record.to_frames(record.load(integrity.folder_of(results, run)) for run in runs)
     talks = 2 * frames.runs["counts.communications"] / frames.runs["counts.gradients"]
-    means = frames.runs.assign(talks=talks, distance=settled(frames, "consensus_distance"))
+    means = frames.runs.assign(talks=talks, distance=mean_of_second_half(frames, "consensus_distance"))
     means = means.groupby(["method", "engine"])[["talks", "distance"]].mean()
     ratio = means.distance.xs("processes", level="engine") / means.distance.xs("virtual", level="engine")
-    variation = distributions(frames.runs)["variation"]
+    variation = tabulate_averaging_shares(frames.runs)["variation"]
     return [
         {
             "method": method,

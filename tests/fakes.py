@@ -26,7 +26,7 @@ from unlocked.items import output
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
 from unlocked.planning.plan import Plan
-from unlocked.report.build import context_of
+from unlocked.report.build import load_context
 from unlocked.report.sources import Sources
 from unlocked.store import integrity, record
 from unlocked.tracking import logger
@@ -80,7 +80,7 @@ def fake_files(sources: Sources, name: str) -> None:
     table = Table(header, cells, (False, True, True), ("A note.",), numbers=numbers)
     made = output.Figure(canvas, numbers) if item.config.kind == "figure" else table
     stem = item.stem(sources.figures, sources.plan.scale.name)
-    output.save(made, stem, context_of(item, sources.plan, sources.results))
+    output.save(made, stem, load_context(item, sources.plan, sources.results))
 
 
 def fake_verdicts(sources: Sources) -> None:

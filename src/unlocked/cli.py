@@ -332,7 +332,7 @@ def report(arguments: argparse.Namespace) -> None:
     elif not arguments.wandb:
         print(html.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
     elif arguments.dry_run:
-        print(f"would upload {reports.listing(sources, reports.destination(sources))}")
+        print(f"would upload {reports.describe_upload(sources, reports.destination(sources))}")
     else:
         print(*reports.write(sources), sep="\n")
         for address in reports.upload(sources) if arguments.upload else ():
@@ -364,7 +364,7 @@ def costs(arguments: argparse.Namespace) -> None:
     sources = read_sources(arguments)
     shipped = sources.frames.runs.empty and not sources.runs.runs.empty
     kept = shipped and note_kept(sources, sources.table_of_runs)
-    table = costs.of_runs(sources) if kept else costs.table(sources.plan, sources.results)
+    table = costs.tabulate_from_runs(sources) if kept else costs.table(sources.plan, sources.results)
     print(table.to_json(orient="index", indent=1) if arguments.json else costs.as_markdown(table))
 
 

@@ -30,7 +30,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.planning.plan import Claim, Plan
 from unlocked.planning.schema import UNITS, ClaimConfig, Part
-from unlocked.report.build import build, context_of
+from unlocked.report.build import build, load_context
 from unlocked.settings import flatten
 from unlocked.store.record import HISTORY
 
@@ -420,8 +420,8 @@ def test_holm_corrects_for_the_best_of_several() -> None:
 
     No adjusted p-value is below the one before.
     """
-    assert inference.holm([0.03, 0.01, 0.02]) == pytest.approx([0.04, 0.03, 0.04])
-    assert inference.holm([0.9, 0.8]) == [1.0, 1.0]
+    assert inference.adjust_by_holm([0.03, 0.01, 0.02]) == pytest.approx([0.04, 0.03, 0.04])
+    assert inference.adjust_by_holm([0.9, 0.8]) == [1.0, 1.0]
 
 
 def test_power_is_the_share_of_experiments_that_find_the_effect() -> None:
@@ -432,11 +432,11 @@ def test_power_is_the_share_of_experiments_that_find_the_effect() -> None:
     draws = np.random.default_rng(0).normal(1.0, 1.2, (20_000, 8))
     passed = scipy.stats.ttest_1samp(draws, 0.0, axis=1, alternative="greater").pvalue < inference.LEVEL
     assert inference.power(1.0, 1.2, 8) == pytest.approx(passed.mean(), abs=0.01)
-    needed = inference.seeds_for(1.0, 1.2)
+    needed = inference.count_needed_seeds(1.0, 1.2)
     assert needed is not None
     assert inference.power(1.0, 1.2, needed) >= inference.POWER > inference.power(1.0, 1.2, needed - 1)
-    assert inference.seeds_for(0.001, 10.0) is None
-    assert inference.power(inference.detectable(1.2, 8), 1.2, 8) == pytest.approx(inference.POWER)
+    assert inference.count_needed_seeds(0.001, 10.0) is None
+    assert inference.power(inference.smallest_detectable_effect(1.2, 8), 1.2, 8) == pytest.approx(inference.POWER)
     centred = draws - 1.0
     within = [
         scipy.stats.ttest_1samp(centred + 2 * side, 0.0, axis=1, alternative=word).pvalue < inference.LEVEL
@@ -457,9 +457,9 @@ def test_the_table_of_power_says_how_many_seeds_each_part_needs() -> None:
     [row] = power.table({"A1": claim}, frames(*runs[:-1]), head).itertuples(index=False)
     logs = np.log([0.5, 0.7, 0.6])
     assert row[2:5] == pytest.approx((3, math.exp(logs.mean()), logs.std(ddof=1)))
-    assert row[5] == inference.seeds_for(-logs.mean(), logs.std(ddof=1))
-    assert row[6] == inference.seeds_for(math.log(1.1), logs.std(ddof=1), inference.power_of_equivalence)
-    assert row[7] == pytest.approx(inference.detectable(logs.std(ddof=1), 6))
+    assert row[5] == inference.count_needed_seeds(-logs.mean(), logs.std(ddof=1))
+    assert row[6] == inference.count_needed_seeds(math.log(1.1), logs.std(ddof=1), inference.power_of_equivalence)
+    assert row[7] == pytest.approx(inference.smallest_detectable_effect(logs.std(ddof=1), 6))
     assert power.table({"A1": claim}, frames(), head).empty
 
 
@@ -751,7 +751,7 @@ def test_every_part_finds_its_runs(quick: Plan, verdicts: pd.DataFrame) -> None:
 
 def test_the_items_show_every_part(quick: Plan, verdicts: pd.DataFrame, tmp_path: Path) -> None:
     """The table has all claims, the papers' first, with parts, sources and conditions; the figure a part of each."""
-    context = replace(context_of(quick.item("claims_verdicts"), quick, tmp_path), numbers=verdicts)
+    context = replace(load_context(quick.item("claims_verdicts"), quick, tmp_path), numbers=verdicts)
     table = verdict_items.verdicts(context)
     figure = verdict_items.effects(context)
     assert table.published == (False,) * 6 + (True,)
@@ -769,7 +769,7 @@ def test_the_figure_leaves_out_what_was_not_run(quick: Plan, drawn: Frames, tmp_
     """For an incomplete scale, it shows the claims that the finished runs are about, and the claim about a formula."""
     names = drawn.runs.index.isin(quick.claims["A7"].runs)
     some = Frames(drawn.runs[names], drawn.history[drawn.history["run"].isin(drawn.runs.index[names])])
-    figure = verdict_items.effects(replace(context_of(quick.item("claims_effects"), quick, tmp_path), frames=some))
+    figure = verdict_items.effects(replace(load_context(quick.item("claims_effects"), quick, tmp_path), frames=some))
     shown = {label.get_text().split()[0] for ax in figure.canvas.axes for label in ax.get_yticklabels()}
     assert {"A6", "A7"} <= shown < {*quick.claims}
 

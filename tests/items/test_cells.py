@@ -15,7 +15,7 @@ from unlocked.items.frames import Frames
 from unlocked.planning import published
 from unlocked.planning.config import SCALES
 from unlocked.planning.plan import Plan
-from unlocked.report.build import context, draw_item
+from unlocked.report.build import draw_item, make_context
 from unlocked.settings import flatten
 
 COUNTS = {"acid": (6, 7), "forward_gradient": (12, 9)}  # tables and figures
@@ -33,7 +33,7 @@ def context_with(plan, name, accuracy):
     item = plan.item(name)
     runs = {name: plan.runs[name] for name in item.runs}
     rows = [flatten(run.identity()) | {"test_accuracy": accuracy(run), "diverged": False} for run in runs.values()]
-    return context(item, plan, Frames(pd.DataFrame(rows, index=list(runs)), pd.DataFrame()))
+    return make_context(item, plan, Frames(pd.DataFrame(rows, index=list(runs)), pd.DataFrame()))
 
 
 @pytest.mark.parametrize("scale", SCALES)

@@ -8,11 +8,11 @@ import pytest
 
 from unlocked.gossip.schedule import Schedule
 from unlocked.items import latex, measures, style
-from unlocked.items.context import Context, data_titles, facts, note_of_copies, note_of_rate
+from unlocked.items.context import Context, data_titles, describe_runs, note_learning_rate, note_of_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table, mean_deviation, number, tabulate
 from unlocked.optim import large_batch_factor
-from unlocked.papers.acid.items.tables import between_gradients
+from unlocked.papers.acid.items.tables import list_averagings_before_gradients
 
 COLUMNS = ["run", "step", "epoch", "virtual_time", "wall_time", "metric", "index", "value"]
 
@@ -112,13 +112,13 @@ def test_a_training_counts_whole_but_for_its_start_and_a_study_when_it_has_settl
     assert measures.consensus(both).tolist() == pytest.approx([17 / 4, 3])
     still = Frames(both.runs, both.history.assign(step=0))  # pure averaging has no gradient steps, so time decides
     for settled in (both, still):
-        assert measures.settled(settled, "consensus_distance").tolist() == pytest.approx([3, 3])
+        assert measures.mean_of_second_half(settled, "consensus_distance").tolist() == pytest.approx([3, 3])
 
 
 def test_every_index_has_the_same_weight() -> None:
     blocks = [frames({"a": [9.0, *last]}, "cosine", index) for index, last in enumerate([(1.0, 3.0), (2.0, 12.0)])]
     both = Frames(blocks[0].runs, pd.concat([block.history for block in blocks]))
-    assert measures.settled(both, "cosine").item() == pytest.approx((2 + 7) / 2)
+    assert measures.mean_of_second_half(both, "cosine").item() == pytest.approx((2 + 7) / 2)
     assert measures.geometric_mean(both, "cosine").item() == pytest.approx(6)
 
 
@@ -128,9 +128,9 @@ def test_time_to_a_loss_and_exponents() -> None:
     The exponent of a power law is its power.
     """
     runs = frames({"between": [4.0, 2.0, 1.0], "start": [1.0, 1.0, 0.5], "never": [5.0, 4.0, 3.5]}, "train_loss")
-    assert measures.time_to(runs, 3.0).tolist() == [0.5, 0, np.inf]
-    assert measures.lowest(runs).tolist() == [1, 0.5, 3.5]
-    assert measures.exponent([16, 64, 256], [3 * n**1.7 for n in (16, 64, 256)]) == pytest.approx(1.7)
+    assert measures.time_to_loss(runs, 3.0).tolist() == [0.5, 0, np.inf]
+    assert measures.lowest_loss(runs).tolist() == [1, 0.5, 3.5]
+    assert measures.fit_exponent([16, 64, 256], [3 * n**1.7 for n in (16, 64, 256)]) == pytest.approx(1.7)
 
 
 @pytest.mark.parametrize(
@@ -209,14 +209,14 @@ def test_facts_and_footer() -> None:
     )
     start = "scale quick · no data set, scikit-learn digits · 2 seeds · 3 runs (1 diverged)"
     assert Context("acid_x", "t", "c", "quick", runs).footer == f"{start} · commit c0ffee00, unknown (modified)"
-    assert facts(runs.runs, "quick", 5) == {
+    assert describe_runs(runs.runs, "quick", 5) == {
         "Scale": "quick",
         "Data": "no data set, scikit-learn digits",
         "Seeds": "0, 1",
         "Runs": "3 of 5 recorded (1 diverged)",
         "Cost": "60 s in all, at most 105 MB of memory",
     }
-    assert facts(pd.DataFrame(), "quick", 2)["Runs"] == "0 of 2 recorded"
+    assert describe_runs(pd.DataFrame(), "quick", 2)["Runs"] == "0 of 2 recorded"
 
 
 def test_averagings_of_a_schedule_are_counted_per_gradient() -> None:
@@ -225,7 +225,7 @@ def test_averagings_of_a_schedule_are_counted_per_gradient() -> None:
     i = [0, 0, 0, 0, 1]
     j = [-1, 1, 2, -1, -1]
     events = Schedule(3, np.array(kinds, np.uint8), np.arange(5.0), np.array(i), np.array(j))
-    assert between_gradients(events).tolist() == [0, 2, 1]
+    assert list_averagings_before_gradients(events).tolist() == [0, 2, 1]
 
 
 def test_captions_name_copies() -> None:
@@ -239,8 +239,8 @@ def test_captions_name_copies() -> None:
 
 def test_a_caption_names_the_learning_rate_that_all_runs_share() -> None:
     for rates, note in (([0.05, None, 0.05], " Learning rate: 0.05."), ([0.05, 0.15], ""), ([None], ""), ([], "")):
-        assert note_of_rate(pd.DataFrame({"optim.lr": rates})) == note
-    assert note_of_rate(pd.DataFrame()) == ""
+        assert note_learning_rate(pd.DataFrame({"optim.lr": rates})) == note
+    assert note_learning_rate(pd.DataFrame()) == ""
 
 
 def test_a_caption_names_the_rate_that_the_schedule_for_large_batches_reaches() -> None:
@@ -248,6 +248,6 @@ def test_a_caption_names_the_rate_that_the_schedule_for_large_batches_reaches() 
         {"workers": [64, 16], "optim.lr": 0.1, "optim.batch_size": 128, "optim.schedule": "large_batch"}
     )
     peak = 0.1 * large_batch_factor(10, 300, epochs=300, batch_size=128, workers=64, milestones=[0.5])
-    assert note_of_rate(runs[:1]) == f" Learning rate after the warm-up: {peak:g}."
-    assert note_of_rate(runs) == " Learning rate after the warm-up: 0.1 × workers × batch size / 256."
-    assert note_of_rate(runs.assign(**{"optim.schedule": "constant"})) == " Learning rate: 0.1."
+    assert note_learning_rate(runs[:1]) == f" Learning rate after the warm-up: {peak:g}."
+    assert note_learning_rate(runs) == " Learning rate after the warm-up: 0.1 × workers × batch size / 256."
+    assert note_learning_rate(runs.assign(**{"optim.schedule": "constant"})) == " Learning rate: 0.1."

@@ -23,12 +23,12 @@ from unlocked.items import output
 from unlocked.items.cell import matches
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.items.measures import consensus, over_training
+from unlocked.items.measures import consensus, mean_over_training
 from unlocked.items.table import Table
-from unlocked.papers.acid.items.methods import named
+from unlocked.papers.acid.items.methods import name_method
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
-from unlocked.report.build import build, context_of
+from unlocked.report.build import build, load_context
 from unlocked.report.sources import Sources
 from unlocked.tracking import reports
 from unlocked.training import runner
@@ -130,7 +130,7 @@ def results(small: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def of(small: Plan, results: Path) -> Of:
-    return lambda name: context_of(small.item(name), small, results)
+    return lambda name: load_context(small.item(name), small, results)
 
 
 @pytest.fixture(scope="module")
@@ -247,7 +247,7 @@ def test_runs_log_what_wandb_plots(small: Plan, results: Path, tmp_path: Path) -
     sources = Sources(small, results, tmp_path)
     for item in small.items.values():
         plotted = set(item.config.view).union(*item.config.panels.values())
-        assert plotted <= reports.logged(reports.runs_of(item, sources)), item.name
+        assert plotted <= reports.list_logged_metrics(reports.list_shown_runs(item, sources)), item.name
 
 
 def test_a_missing_record_is_one_line(small: Plan, tmp_path: Path) -> None:
@@ -301,11 +301,13 @@ def test_the_narrow_ring_has_our_accuracies_and_the_published_ones(of):
     runs = context.frames.runs
     figure = made(context)
     legend = {text.get_text() for text in figure.canvas.legends[0].texts}
-    assert legend == {f"{named(run.method, run.rate)}: {100 * run.test_accuracy:.1f} %" for run in runs.itertuples()}
+    assert legend == {
+        f"{name_method(run.method, run.rate)}: {100 * run.test_accuracy:.1f} %" for run in runs.itertuples()
+    }
     assert set(figure.numbers.loc[figure.numbers["rate"].isna(), "method"]) == {"allreduce"}
     ring = {"workers": 64, "graph": ["ring", None]}
     cells = [cell for cell in ITEMS["acid_table_4"].cells if matches(cell.settings, ring)]
-    quoted = ", ".join(f"{named(cell.settings['method'])} {cell.value} ± {cell.deviation}" for cell in cells)
+    quoted = ", ".join(f"{name_method(cell.settings['method'])} {cell.value} ± {cell.deviation}" for cell in cells)
     assert f"CIFAR-10: {quoted}." in context.caption
 
 
@@ -323,7 +325,7 @@ def test_the_narrow_ring_is_drawn_from_all_reduce_alone(of):
     alone = context.frames.select(method="allreduce")
     figure = made(dataclasses.replace(context, frames=Frames(alone.runs.drop(columns="rate"), alone.history)))
     (entry,) = figure.canvas.legends[0].texts
-    assert entry.get_text() == f"{named('allreduce')}: {100 * alone.column('test_accuracy').item():.1f} %"
+    assert entry.get_text() == f"{name_method('allreduce')}: {100 * alone.column('test_accuracy').item():.1f} %"
 
 
 def test_runs_that_the_paper_does_not_have_are_shown(built: dict[str, Files], of: Of) -> None:
@@ -421,7 +423,7 @@ def test_weaker_momenta_are_compared_with_the_baseline_of_the_same_seed(built: d
     baseline = frames.select(method="baseline", rate=1.0)
     row = rows.query("condition == 'iid' and strength == 0.25").iloc[0]
     for key, metric in (("distance", "consensus_distance"), ("loss", "loss_difference")):
-        one, other = (over_training(own, metric).iloc[0] for own in (weaker, baseline))
+        one, other = (mean_over_training(own, metric).iloc[0] for own in (weaker, baseline))
         assert row[key] == pytest.approx(one / other, rel=1e-4)
     one, other = (own.column("worker_test_accuracy_mean").iloc[0] for own in (weaker, baseline))
     assert row["accuracy"] == pytest.approx(100 * (one - other), abs=1e-4)

@@ -24,7 +24,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning.plan import Plan
 from unlocked.report import html as report
 from unlocked.report import templates
-from unlocked.report.sources import Sources, show
+from unlocked.report.sources import Sources, describe_item
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 
@@ -207,7 +207,7 @@ def test_an_item_that_cannot_be_read(sources: Sources, tmp_path: Path, content: 
     for suffix in item.suffixes:
         (tmp_path / "quick" / "acid" / f"table_4.{suffix}").write_text(content)
     with pytest.raises(DataError, match=r"table_4\.json: cannot be read .* build the item again"):
-        show(item, Sources(sources.plan, sources.results, tmp_path))
+        describe_item(item, Sources(sources.plan, sources.results, tmp_path))
 
 
 def test_verdicts_of_another_version(tmp_path: Path) -> None:

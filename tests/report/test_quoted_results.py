@@ -15,7 +15,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
 from unlocked.report import docs, gallery, html
 from unlocked.report.evidence import plan_scale
-from unlocked.report.sources import FIGURES, Sources, show
+from unlocked.report.sources import FIGURES, Sources, describe_item
 from unlocked.tracking import reports
 
 README = (ROOT / "README.md").read_text()
@@ -52,7 +52,7 @@ def test_what_is_quoted_is_current(sources):
 )
 def test_one_mean_everywhere(sources, page, name, row, column):
     item = sources.plan.item(name)
-    table = show(item, sources)["table"]
+    table = describe_item(item, sources)["table"]
     (cells,) = (cells for cells in table.rows if cells[0] == row)
     mean = cells[table.columns.index(column)]
     assert re.fullmatch(r"\d+\.\d ± \d\.\d", mean)
@@ -60,7 +60,7 @@ def test_one_mean_everywhere(sources, page, name, row, column):
     entry = page.partition(f'id="{name}"')[2].partition('<details class="item"')[0]
     assert f"<span>{mean}</span>" in entry.partition(f'<th scope="row">{row}</th>')[2].partition("</tr>")[0]
     assert f"<b>{mean}</b>" in entry  # computed from the runs, beside the published value
-    assert re.search(rf"\| {row} .* {mean} \|", reports.section(item, sources, reports.NOWHERE)[1].text)
+    assert re.search(rf"\| {row} .* {mean} \|", reports.make_section(item, sources, reports.NOWHERE)[1].text)
 
 
 def read_verdicts(markdown):
@@ -73,8 +73,8 @@ def test_one_verdict_everywhere(sources, page, monkeypatch):
     expected = read_verdicts(README)
     assert {*expected} == {name for name, claim in sources.plan.claims.items() if claim.config.kind == "published"}
     assert read_verdicts(read_page("results.md")) == read_verdicts(read_page("artifact.md")) == expected
-    monkeypatch.setattr(reports, "section", lambda *_: [])  # the curves take seconds
-    openings = [report.blocks[1].text for report in reports.definitions(sources).values()]
+    monkeypatch.setattr(reports, "make_section", lambda *_: [])  # the curves take seconds
+    openings = [report.blocks[1].text for report in reports.define_reports(sources).values()]
     assert read_verdicts("\n".join(openings)) == expected
     rows = re.findall(r"<h3><b>(\w+)</b> (.*)</h3> <span[^>]*>(.*)</span> <small>([^;<]*)", page)
     assert {name: tuple(rest) for name, *rest in rows} == expected | read_verdicts(read_page("verdicts.md"))

@@ -57,7 +57,7 @@ def test_shipped_histories_give_the_shipped_numbers(
     plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The manual lists the items whose histories are all shipped. Computed from them, their CSV files do not change."""
-    monkeypatch.setattr(output, "pictures", lambda *_: {})  # rendering takes long and changes no number
+    monkeypatch.setattr(output, "_write_pictures", lambda *_: {})  # rendering takes long and changes no number
     known = {line["summary"]["run_id"] for line, _ in read(FIGURES / "reduced" / "runs.zip")}
     complete = {name for name, item in plan.items.items() if item.runs and known.issuperset(item.runs)}
     manual = (FIGURES.parent / "docs" / "tracking.md").read_text()

@@ -239,7 +239,7 @@ def test_a_table_of_0_1_0_knows_the_records_of_0_1_0(sources: Sources, path: Pat
 def test_runs_that_differ_in_the_seed_are_a_group() -> None:
     """Groups follow from the settings, not from the names of the runs."""
     plan = Plan("quick", ["seeds=[0,1]", *FEW[1:]], only=["acid_figure_1"])
-    groups = pd.Series({name: runs_table.group(run) for name, run in plan.runs.items()})
+    groups = pd.Series({name: runs_table.hash_without_seed(run) for name, run in plan.runs.items()})
     assert set(groups.value_counts()) == {2}
 
 

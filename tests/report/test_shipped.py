@@ -16,7 +16,7 @@ from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
 from unlocked.report import gallery, runs_table
-from unlocked.report.sources import Sources, read_runs, show
+from unlocked.report.sources import Sources, describe_item, read_runs
 from unlocked.store.integrity import folder_of
 from unlocked.tracking import sync
 
@@ -73,10 +73,10 @@ def test_an_item_in_partial_is_shown_until_the_user_builds_it(tmp_path):
     usual, partial = made.figures / "quick" / "acid", made.figures / "partial" / "quick" / "acid"
     partial.parent.mkdir(parents=True)
     usual.rename(partial)
-    assert show(item, made)["picture"]["path"] == partial / "figure_1.png"
+    assert describe_item(item, made)["picture"]["path"] == partial / "figure_1.png"
     assert gallery.link_item(item, made, "..") == "../partial/quick/acid/figure_1"
     shutil.copytree(partial, usual)
-    assert show(item, made)["picture"]["path"] == usual / "figure_1.png"
+    assert describe_item(item, made)["picture"]["path"] == usual / "figure_1.png"
     assert gallery.link_item(item, made, "..") == "../quick/acid/figure_1"
 
 

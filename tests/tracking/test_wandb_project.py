@@ -122,7 +122,7 @@ def test_a_run_that_did_not_arrive_fails_the_upload_and_goes_with_the_next(three
         with pytest.raises(DataError, match="lacks 1 run"):
             sync.upload(three, TO)
         server.stream = receive
-        assert f"1 run, 2 reports\n  run {name}\n" in reports.listing(three, TO)
+        assert f"1 run, 2 reports\n  run {name}\n" in reports.describe_upload(three, TO)
         sync.upload(three, TO)
         assert not sync.list_pending(three, sync.fetch_runs(three, TO))
     assert [len(run["history"]) for run in server.runs.values() if run["displayName"] == name] == [2]

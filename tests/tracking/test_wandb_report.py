@@ -28,7 +28,7 @@ from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import Item, Plan
 from unlocked.planning.schema import PANELS
-from unlocked.report.sources import Sources, show
+from unlocked.report.sources import Sources, describe_item
 from unlocked.store import archive
 from unlocked.store.integrity import folder_of
 from unlocked.tracking import logger, reports, summary_run
@@ -97,7 +97,7 @@ def test_one_section_per_item(sources: Sources, specs: dict[str, Spec], paper: s
     assert [block["type"] for block in sections["Claims"]][:2] == ["markdown-block", "panel-grid"]
     for item in sources.items(paper):
         own = sections[item.title]
-        pictures = show(item, sources)["picture"] is not None
+        pictures = describe_item(item, sources)["picture"] is not None
         followed = item in with_curves(sources, paper)
         assert [block["type"] for block in own].count("panel-grid") == pictures + followed
         assert sources.plan.caption(item) in " ".join(words(block) for block in own if block["type"] == "paragraph")
@@ -128,7 +128,9 @@ def with_panels(sources: Sources, panels: dict[str, list[str]], *more: str) -> l
     """Return the W&B panels of an item all of whose runs are recorded; `more` adds names of runs that are not."""
     item = sources.plan.item("acid_figure_1")
     config = dataclasses.replace(item.config, panels=panels)
-    return reports.panels(dataclasses.replace(item, config=config, runs=(*item.runs, *more), left_out=0), sources, 1)
+    return reports.make_panels(
+        dataclasses.replace(item, config=config, runs=(*item.runs, *more), left_out=0), sources, 1
+    )
 
 
 def test_panels_by_kind(sources: Sources) -> None:
@@ -148,7 +150,7 @@ def test_curves_are_means_over_seeds(sources: Sources, specs: dict[str, Spec]) -
     All groups are shown, on logarithmic axes.
     """
     item = sources.plan.item("acid_figure_1")
-    groups, count = reports.grouping(item, sources)
+    groups, count = reports.find_varied_settings(item, sources)
     assert (set(groups) & {"method", "rate"}, "seed" in groups, count) == (
         {"method", "rate"},
         False,
@@ -272,7 +274,7 @@ def test_the_first_screen(sources: Sources) -> None:
     """
     from wandb_workspaces.workspaces import internal
 
-    spec = reports.first_screen(sources)._to_model().spec.model_dump_json(by_alias=True, exclude_none=True)
+    spec = reports.make_overview_view(sources)._to_model().spec.model_dump_json(by_alias=True, exclude_none=True)
     own = internal.WorkspaceViewspec.model_validate_json(spec).section
     (section,) = own.panel_bank_config.sections
     drawn = [panel.config for panel in section.panels]

@@ -263,9 +263,9 @@ def test_seeds_on_different_copies_are_not_averaged(plan, results, pretend):
 
 def test_figures_are_drawn_from_any_one_curve(plan, results):
     for item in (item for item in plan.items.values() if item.curves and item.config.label):
-        whole = build.context_of(item, plan, results).frames
+        whole = build.load_context(item, plan, results).frames
         for curve in (curve for curve in item.curves if curve.runs):
-            context = build.context(item.showing(curve.runs), plan, whole.where(whole.runs.index.isin(curve.runs)))
+            context = build.make_context(item.showing(curve.runs), plan, whole.where(whole.runs.index.isin(curve.runs)))
             axes = pkgutil.resolve_name(item.config.build)(context).canvas.axes
             assert any(ax.lines for ax in axes), (item.name, curve.settings)
             assert not any("nan" in ax.get_title(side) for ax in axes for side in ("left", "center"))
@@ -288,13 +288,13 @@ def test_tables_are_drawn_without_any_run(results):
     results.mkdir()
     for item in read_plan("paper").items.values():
         if item.cells and item.runs and item.config.kind == "table":
-            table = build.draw_item(item, build.context_of(item, read_plan("paper"), results))
+            table = build.draw_item(item, build.load_context(item, read_plan("paper"), results))
             assert re.fullmatch(r"not run|epoch \S+ of \d+", table.rows[0][1]), item.name
 
 
 def test_agreement_counts_shared_runs_once(results):
     item = read_plan("reduced").item("forward_gradient_agreement")
-    cells = measure_agreement(build.context_of(item, read_plan("reduced"), results))
+    cells = measure_agreement(build.load_context(item, read_plan("reduced"), results))
     trained = [cell.runs for cell in item.cells if cell.runs]
     assert cells["counted"].sum() == len({*trained}) < len(trained)
     assert not cells["orderings"][~cells["counted"]].any()
@@ -309,7 +309,7 @@ def test_wandb_reports_and_views_of_every_scale(scale, results, pretend):
         sources = replace(sources, figures=FIGURES)
     _, forward = reports.write(sources)
     assert f"item:{TABLE}" in forward.read_text()
-    views = [*reports.views(sources)]
+    views = [*reports.list_views(sources)]
     assert [view._to_model() for view in views]
     assert scale != "reduced" or [len(view.sections[0].panels) for view in views] == [5, 5, 5]
 

@@ -153,7 +153,7 @@ def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
     effects = {name: effect_of(part, evidence, claim.more_seeds) for name, part in claim.parts.items()}
     alone = {name: effects[name][0].outside(*bounds(part)) for name, part in claim.parts.items()}
     must_hold = [name for name, part in claim.parts.items() if not part.limit]
-    refuted = alone | dict(zip(must_hold, inference.holm([alone[name] for name in must_hold]), strict=True))
+    refuted = alone | dict(zip(must_hold, inference.adjust_by_holm([alone[name] for name in must_hold]), strict=True))
     rows = []
     for name, part in claim.parts.items():
         (effect, none) = effects[name]
@@ -177,19 +177,24 @@ def explain_result(effect: Effect, part: Part, corrected: bool) -> str:
     They name problems with the effect, too few seeds, an effect that is smaller than the margin, and an interval that
     would refute the part if Holm's correction did not apply.
     """
-    few = f"{effect.n} seeds, and a verdict needs {FEWEST}" if 1 < effect.n < FEWEST else ""
-    holm = "refuted by its interval alone, not after Holm's correction over the parts" * corrected
-    return "; ".join(filter(None, [effect.note, few, "smaller than the margin" * is_within_margin(effect, part), holm]))
+    remarks = [effect.note]
+    if 1 < effect.n < FEWEST:
+        remarks.append(f"{effect.n} seeds, and a verdict needs {FEWEST}")
+    if is_within_margin(effect, part):
+        remarks.append("smaller than the margin")
+    if corrected:
+        remarks.append("refuted by its interval alone, not after Holm's correction over the parts")
+    return "; ".join(filter(None, remarks))
 
 
 def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
     """Judge claims by those of their runs that are in `frames`; returns one row per part, with `COLUMNS`."""
     rows = []
     for name, claim in claims.items():
-        own = claim.config
+        config = claim.config
         parts = judge_claim(claim, Evidence.of(claim.runs, frames))
         about = {"id": name, "conditions": conditions(claim)}
-        about |= {key: getattr(own, key) for key in ("paper", "kind", "claim", "source")}
+        about |= {key: getattr(config, key) for key in ("paper", "kind", "claim", "source")}
         theirs = (part["printed_verdict"] for part in parts if not part["limit"])
         about["claim_printed_verdict"] = min(theirs, key=printed.WORST_FIRST.index)
         rows += [about | part for part in parts]
@@ -205,9 +210,9 @@ def conditions(claim: Claim) -> str:
         present: set[Any] = {run[key] for run in runs if key in run}
         if not present:
             raise SettingError(f"configs/claims.yaml: {claim.id}.settings", key, "is not a setting of the claim's runs")
-        texts = ["none"] * (None in present) + [
-            f"{value:g}" if isinstance(value, float) else str(value) for value in sorted(present - {None})
-        ]
+        texts = [f"{value:g}" if isinstance(value, float) else str(value) for value in sorted(present - {None})]
+        if None in present:
+            texts.insert(0, "none")
         values.append(f"{key} {', '.join(texts)}")
     return f"{stated} Settings: {'; '.join(values)}." if values else stated
 
@@ -284,7 +289,7 @@ def _format_printed(part: Mapping[str, Any]) -> str:
     """Format the effect in the paper's own numbers, e.g. `8.2, 37 of 41 pairs`; empty if it prints none."""
     if math.isnan(part["printed_effect"]):
         return ""
-    pairs = f", {part['printed_hold']} of {part['printed_pairs']} pairs" * (part["printed_pairs"] > 1)
+    pairs = f", {part['printed_hold']} of {part['printed_pairs']} pairs" if part["printed_pairs"] > 1 else ""
     return interval_text(part["printed_effect"], math.nan, math.nan) + pairs
 
 
@@ -359,9 +364,12 @@ def _write_note(parts: list[dict[str, Any]]) -> str:
     reasons = "; ".join(f"{part['part']}: {part['reason']}" for part in ran if part["reason"])
     limits = sum(part["limit"] for part in parts)
     sentences = [f"{claim['id']}: {claim['source']}.", claim["conditions"]]
-    if len(parts) - limits > 1 or limits:
-        sentences.append(f"All parts must hold{' except for the limits' * (limits > 0)}.")
-    sentences += [f"Note on {reasons}."] * bool(reasons)
+    if limits:
+        sentences.append("All parts must hold except for the limits.")
+    elif len(parts) > 1:
+        sentences.append("All parts must hold.")
+    if reasons:
+        sentences.append(f"Note on {reasons}.")
     for part in parts:
         if part["printed_note"]:
             sentences += [f"Published on {part['part']}: {part['printed_note']}.", part["printed_refusal"]]
@@ -370,7 +378,7 @@ def _write_note(parts: list[dict[str, Any]]) -> str:
 
 def label_part(part: Mapping[str, Any]) -> str:
     """Return the label of a part's row in the table."""
-    return f"· {'limit: ' * bool(part['limit'])}{part['statistic']}"
+    return f"· limit: {part['statistic']}" if part["limit"] else f"· {part['statistic']}"
 
 
 def as_text(rows: pd.DataFrame) -> str:
@@ -380,7 +388,11 @@ def as_text(rows: pd.DataFrame) -> str:
         lines.append(f"{parts[0]['id']}  {parts[0]['claim_verdict']}: {statement(parts[0])}")
         for part in parts:
             text = "      {verdict}: {statistic}: {interval}, seeds: {n}, claimed {claimed}".format(**part)
-            text += ", a limit" * bool(part["limit"])
-            text += f" ({part['reason']})" * bool(part["reason"])
-            lines.append(text + f"; in the paper {format_printed_verdict(part)}" * bool(part["printed_verdict"]))
+            if part["limit"]:
+                text += ", a limit"
+            if part["reason"]:
+                text += f" ({part['reason']})"
+            if part["printed_verdict"]:
+                text += f"; in the paper {format_printed_verdict(part)}"
+            lines.append(text)
     return "\n".join(lines)

@@ -30,13 +30,15 @@ def table(all_claims: Mapping[str, Claim], frames: Frames, head: ScaleHead) -> p
     rows = []
     for name, claim in all_claims.items():
         evidence = Evidence.of(claim.runs, frames)
-        known = [(key, part, effect_so_far(part, evidence)) for key, part in claim.parts.items()]
+        measured = [(key, part, measure_complete_seeds(part, evidence)) for key, part in claim.parts.items()]
         seeds = len(claim.config.seeds or head.seeds_of(name))
-        rows += [(name, key, *format_needed_seeds(part, effect, seeds)) for key, part, effect in known if effect.seeds]
+        rows += [
+            (name, key, *format_needed_seeds(part, effect, seeds)) for key, part, effect in measured if effect.seeds
+        ]
     return pd.DataFrame(rows, columns=list(HEADER))
 
 
-def effect_so_far(part: Part, evidence: Evidence) -> Effect:
+def measure_complete_seeds(part: Part, evidence: Evidence) -> Effect:
     """Return a part's effect over those seeds whose runs are complete. It is not meant for a verdict."""
 
     def of(seeds: list[int]) -> Effect:
@@ -58,10 +60,10 @@ def format_needed_seeds(part: Part, effect: Effect, seeds: int) -> tuple[object,
         return effect.n, effect.value, None, None, None, None
     edges = [effect.tested(edge) for edge in claims.bounds(part) if math.isfinite(edge)]
     distance = min(abs(effect.tested(effect.value) - edge) for edge in edges)
-    find = inference.seeds_for(distance, deviation)
+    find = inference.count_needed_seeds(distance, deviation)
     ends = [effect.tested(end) for end in claims.margins(part) or ()]
-    none = inference.seeds_for(np.ptp(ends) / 2, deviation, inference.power_of_equivalence) if ends else None
-    return effect.n, effect.value, deviation, find, none, inference.detectable(deviation, seeds)
+    none = inference.count_needed_seeds(np.ptp(ends) / 2, deviation, inference.power_of_equivalence) if ends else None
+    return effect.n, effect.value, deviation, find, none, inference.smallest_detectable_effect(deviation, seeds)
 
 
 def as_markdown(powers: pd.DataFrame) -> str:

@@ -76,8 +76,8 @@ def _judge_pairs(
     by_data: dict[str, list[tuple[float, float]]] = {}
     for first, second in pairs:
         by_data.setdefault(first.settings.get("data.name", ""), []).append((float(first.value), float(second.value)))
-    values = [pair for own in by_data.values() for pair in own]
-    effects = {_title(data): average(own) for data, own in by_data.items()}
+    values = [pair for data_pairs in by_data.values() for pair in data_pairs]
+    effects = {_title(data): average(data_pairs) for data, data_pairs in by_data.items()}
     held = [*map(holds, effects.values())]
     verdict = SUPPORTED if all(held) else MIXED if any(held) else NOT_SUPPORTED
     listed = ", ".join(f"{title} {effect:.3g}".replace(" -", " −") for title, effect in effects.items())

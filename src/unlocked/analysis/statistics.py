@@ -50,7 +50,7 @@ class NotRun(Exception):
     """A run that a statistic needs has no record; the message names the run."""
 
 
-def final(frames: Frames, metric: str, scale: float = 1.0) -> pd.Series:
+def read_final_metric(frames: Frames, metric: str, scale: float = 1.0) -> pd.Series:
     """Return a final metric of each run, multiplied by `scale`."""
     return scale * frames.column(metric).astype(float)
 
@@ -58,20 +58,20 @@ def final(frames: Frames, metric: str, scale: float = 1.0) -> pd.Series:
 Measure = Callable[[Frames], pd.Series]  # returns one number per run
 HIGH: dict[str, Measure] = {  # lower is better: infinity for a run that diverged
     "consensus_distance": measures.consensus,
-    "loss_difference": partial(measures.settled, metric="loss_difference"),
-    "test_loss": partial(final, metric="test_loss"),
-    "train_loss": partial(final, metric="train_loss"),
-    "probe_loss_growth": partial(measures.growth, metric="probe_train_loss"),  # last block / first block
+    "loss_difference": partial(measures.mean_of_second_half, metric="loss_difference"),
+    "test_loss": partial(read_final_metric, metric="test_loss"),
+    "train_loss": partial(read_final_metric, metric="train_loss"),
+    "probe_loss_growth": partial(measures.last_to_first_ratio, metric="probe_train_loss"),  # last block / first block
     **{  # expected error of an estimate from one random direction
         f"error_random_{space}": partial(measures.geometric_mean, metric=f"expected_error/random/{space}")
         for space in ("activity", "weight", "weight_per_sample")
     },
 }
 LOW: dict[str, Measure] = {  # higher is better: minus infinity for a run that diverged
-    "test_accuracy": partial(final, metric="test_accuracy", scale=100),
-    "worker_test_accuracy": partial(final, metric="worker_test_accuracy_mean", scale=100),
-    "cosine": partial(measures.settled, metric="cosine"),
-    "cosine_rise": partial(measures.settled_rise, metric="cosine"),  # last estimated block - first block
+    "test_accuracy": partial(read_final_metric, metric="test_accuracy", scale=100),
+    "worker_test_accuracy": partial(read_final_metric, metric="worker_test_accuracy_mean", scale=100),
+    "cosine": partial(measures.mean_of_second_half, metric="cosine"),
+    "cosine_rise": partial(measures.rise_in_second_half, metric="cosine"),  # last estimated block - first block
     **{  # cosine of target and guess, with all guesses made at the same weights
         f"alignment_{guess}_{space}": partial(measures.mean, metric=f"alignment/{guess}/{space}")
         for guess in ("local", "ntk", "fixed_ntk", "random")
@@ -162,7 +162,7 @@ def statistic(*, paired: bool = True, log: bool = False) -> Callable[[Function],
     def register(function: Function) -> Function:
         _, *arguments = inspect.signature(function).parameters or [""]
         name = name_of("statistic", function, STATISTICS, ("evidence", *arguments))
-        of_all = functools.update_wrapper(partial(over_seeds, function, log), function)
+        of_all = functools.update_wrapper(partial(summarise_over_seeds, function, log), function)
         STATISTICS[name] = of_all if paired else function
         return function
 
@@ -174,24 +174,24 @@ def is_paired(name: str) -> bool:
     return isinstance(STATISTICS[choose("claim: statistic", name, STATISTICS)], partial)
 
 
-def over_seeds(function: Callable[..., float], log: bool, evidence: Evidence, **arguments: Any) -> Effect:
+def summarise_over_seeds(function: Callable[..., float], log: bool, evidence: Evidence, **arguments: Any) -> Effect:
     if evidence.frames.runs.empty:
         raise NotRun("this scale has no runs for the claim")
     values = []
     missing = []
     diverged = []
     for seed in evidence.frames.values("seed"):
-        own = evidence.frames.select(seed=seed)
+        seed_frames = evidence.frames.select(seed=seed)
         try:
-            values.append(function(Evidence(own), **arguments))
+            values.append(function(Evidence(seed_frames), **arguments))
         except NotRun as problem:
             missing.append(str(problem))
         else:
             lost = not math.isfinite(values[-1]) or values[-1] == 0  # 0: a ratio to infinity
-            diverged += [own.diverged] if lost and own.diverged else []
+            diverged += [seed_frames.diverged] if lost and seed_frames.diverged else []
     if missing:  # the other seeds alone could be a biased selection
         first, *others = dict.fromkeys(missing)
-        raise NotRun(first + f", and {len(others)} more" * bool(others))
+        raise NotRun(f"{first}, and {len(others)} more" if others else first)
     if not diverged:
         return summarise(values, log)
     names = ", ".join(itertools.chain(*diverged))
@@ -222,8 +222,8 @@ def ratio(evidence: Evidence, *, measure: str, of: Settings, to: Settings, again
     fast = evidence.one(to)
     if slow.diverged or fast.diverged:
         return quotient(*(math.inf if run.diverged else 1.0 for run in (slow, fast)))
-    loss = SLACK * max(measures.lowest(run).iloc[0] for run in (slow, fast))  # both runs reach this loss
-    waited, needed = (measures.time_to(run, loss).iloc[0] for run in (slow, fast))
+    loss = SLACK * max(measures.lowest_loss(run).iloc[0] for run in (slow, fast))  # both runs reach this loss
+    waited, needed = (measures.time_to_loss(run, loss).iloc[0] for run in (slow, fast))
     if needed == 0:
         raise Undefined(f"{fast.runs.index[0]} is at the training loss {loss:.4g} from the start")
     return waited / needed
@@ -250,7 +250,7 @@ def ratio_slope(evidence: Evidence, *, measure: str, of: Settings, to: Settings,
     if len(xs) < 2:
         raise Undefined(f"a slope needs two values of {along} or more, and there are {xs}")
     ys = [ratio(evidence, measure=measure, of={**of, along: x}, to={**to, along: x}) for x in xs]
-    return measures.exponent(xs, ys) if np.isfinite(ys).all() else math.nan
+    return measures.fit_exponent(xs, ys) if np.isfinite(ys).all() else math.nan
 
 
 @statistic()
@@ -283,7 +283,7 @@ def find_pairs(
     of = dict(of or {})
     to = dict(to or {})
     if along:
-        values: list[Any] = [own[along] for own in experiments.values() if own.get(along) is not None]
+        values: list[Any] = [settings[along] for settings in experiments.values() if settings.get(along) is not None]
         of[along] = max(values, default=None)
         to[along] = min(values, default=None)
     shared = [key for key in over if key not in of and key not in to]
@@ -291,7 +291,7 @@ def find_pairs(
     def agree(first: Settings, second: Settings) -> bool:
         return all(len({first.get(key), second.get(key)} - {None}) < 2 for key in shared)
 
-    firsts, seconds = ([key for key, own in experiments.items() if matches(own, side)] for side in (of, to))
+    firsts, seconds = ([key for key, settings in experiments.items() if matches(settings, side)] for side in (of, to))
     pairs = [(a, b) for a in firsts for b in seconds if a != b and agree(experiments[a], experiments[b])]
     if not pairs:
         raise RunMismatchError("claim: pairs with", {"of": of, "to": to}, "must be one of those it needs, but are none")

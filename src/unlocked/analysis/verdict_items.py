@@ -85,7 +85,7 @@ def effects(numbers: pd.DataFrame, context: Context) -> Canvas:  # noqa: ARG001
 
 def draw_panel(ax: Axes, rows: pd.DataFrame, unit: str) -> None:
     """Draw all rows that have the same unit, the first one at the top."""
-    span = limits(rows, log=unit == "ratio")
+    span = find_x_limits(rows, log=unit == "ratio")
     if unit == "ratio":
         ax.set_xscale("log")
         ax.xaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
@@ -137,7 +137,7 @@ def _write_beside(ax: Axes, y: float, ours: str, theirs: str, **look: Any) -> No
     ax.annotate(theirs, xytext=(74, 0), color=MUTED, style="italic", **look)
 
 
-def limits(rows: pd.DataFrame, log: bool) -> tuple[float, float]:
+def find_x_limits(rows: pd.DataFrame, log: bool) -> tuple[float, float]:
     """Return the x range of a panel, which includes all effects and thresholds.
 
     Intervals are included up to half of that range on either side, so that a very long one does not compress the rest.

@@ -55,8 +55,8 @@ def measure_agreement(context: Context) -> pd.DataFrame:
 def list_orderings(cells: pd.DataFrame) -> Iterator[tuple[int, float]]:
     """Yield for each clearly ordered pair the row of the cell that the paper finds better, and its lead in our runs."""
     deviations = cells["published_deviation"]
-    known = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))
-    for _, table in known.groupby(["item", "data.name"]):
+    scored = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))
+    for _, table in scored.groupby(["item", "data.name"]):
         for better, worse in itertools.permutations(table.itertuples(), 2):
             if round(better.published - worse.published - better.spread - worse.spread, 6) > 0:
                 yield better.Index, better.score - worse.score
@@ -83,14 +83,14 @@ def rate_agreement(cells: pd.DataFrame) -> tuple[float, float, int]:
 
 def _scored(cells: pd.DataFrame) -> pd.DataFrame:
     """Return the cells that count, with our value as `score`. A cell whose runs all diverged has the worst."""
-    known = cells[cells.get("counted", cells["runs"] + cells["diverged"] > 0)]
-    return known.assign(score=known["ours"].fillna(0.0))
+    scored = cells[cells.get("counted", cells["runs"] + cells["diverged"] > 0)]
+    return scored.assign(score=scored["ours"].fillna(0.0))
 
 
 def draw_agreement(cells: pd.DataFrame, look: Callable[[Row], tuple[str, str]]) -> Canvas:
     """Draw the result of `measure_agreement`. `look` returns the label and the colour of a cell's method."""
-    known = _scored(cells)
-    data_sets = known.groupby("data.name", sort=False)
+    scored = _scored(cells)
+    data_sets = scored.groupby("data.name", sort=False)
     panels = len(data_sets) + 1
     columns = min(panels, 2 if panels == 4 else 3)
     rows = math.ceil(panels / columns)
@@ -103,9 +103,9 @@ def draw_agreement(cells: pd.DataFrame, look: Callable[[Row], tuple[str, str]]) 
     _draw_orderings(axes[panels - 1], cells)
     for ax in axes[panels:]:
         ax.remove()
-    style.panel(axes, [*titles, "clear orderings"])
+    style.set_panel_titles(axes, [*titles, "clear orderings"])
     figure.suptitle(_sum_up(cells), fontsize=8)
-    colours = dict(look(cell) for cell in known.to_dict("records"))
+    colours = dict(look(cell) for cell in scored.to_dict("records"))
     handles = [Line2D([], [], color=colour, **POINT) for colour in colours.values()]
     style.legend_below(figure, handles, list(colours), max(1, len(colours)))
     return figure
@@ -118,7 +118,9 @@ def _sum_up(cells: pd.DataFrame) -> str:
     correlation = _name_correlation(cells, "; rank correlation within data sets ")
     filled = (cells["runs"] + cells["diverged"] > 0).sum()
     counted = len(_scored(cells))
-    run = f"{filled} of {len(cells)} cells run" + f", {counted} distinct" * int(counted < filled)
+    run = f"{filled} of {len(cells)} cells run"
+    if counted < filled:
+        run += f", {counted} distinct"
     return f"{run}{correlation}; {reproduced} of {orderings} clear orderings reproduced{share}"
 
 
@@ -127,14 +129,14 @@ def _name_correlation(cells: pd.DataFrame, before: str) -> str:
     return "" if math.isnan(value) else f"{before}{value:.2f}".replace("-", "−")
 
 
-def _draw_cells(ax: Axes, known: pd.DataFrame, look: Callable[[Row], tuple[str, str]]) -> None:
+def _draw_cells(ax: Axes, scored: pd.DataFrame, look: Callable[[Row], tuple[str, str]]) -> None:
     """Draw a point for each cell, with the deviations as bars. Our axis names data other than the paper's."""
-    for cell in known.to_dict("records"):
+    for cell in scored.to_dict("records"):
         bars = {"xerr": cell["published_deviation"], "yerr": cell["ours_deviation"]}
         options = POINT | {axis: size for axis, size in bars.items() if pd.notna(size)}
         options |= {} if cell["runs"] else {"marker": "x", "markeredgewidth": 1}
         ax.errorbar(cell["published"], cell["score"], color=look(cell)[1], alpha=0.8, elinewidth=0.5, **options)
-    stand_ins = sorted({*known.get("our_data", pd.Series()).dropna()} - {*known["data.name"]})
+    stand_ins = sorted({*scored.get("our_data", pd.Series()).dropna()} - {*scored["data.name"]})
     where = "".join(f"\non {DATASETS[name].title}" for name in stand_ins)
     ax.set(xlabel="published test accuracy (%)", ylabel=f"our test accuracy (%){where}")
 
@@ -144,7 +146,7 @@ def _draw_orderings(ax: Axes, cells: pd.DataFrame) -> None:
     tables = cells.groupby("item", sort=False)[["reproduced", "orderings"]].sum()
     shares = (100 * tables["reproduced"] / tables["orderings"]).fillna(0.0)
     bars = ax.barh([name.replace("_", " ").capitalize() for name in tables.index], shares, 0.6, color=style.SKY)
-    counts = [f"{ours} of {all_}" if all_ else "none" for ours, all_ in tables.itertuples(index=False)]
+    counts = [f"{ours} of {total}" if total else "none" for ours, total in tables.itertuples(index=False)]
     ax.bar_label(bars, counts, padding=3, fontsize=7)
     ax.axvline(50, color="0.4", linewidth=0.6, linestyle="--")
     ax.set(xlim=(0, 135), xticks=range(0, 101, 25), xlabel="orderings reproduced (%)")

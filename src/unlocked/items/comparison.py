@@ -124,8 +124,11 @@ def _describe_sources(context: Context, numbers: pd.DataFrame) -> list[str]:
         ours = f"Ours: none of these experiments was {run} at this scale."
     else:
         several = f"mean ± standard deviation over {' or '.join(str(n) for n in counts if n > 1)} seeds"
-        ours = "Ours: " + ("one seed" if counts == [1] else several + "; without ±, one seed" * (1 in counts)) + "."
-        ours += f" {(seeds == 0).sum()} of {len(seeds)} cells were not {run} at this scale." * bool((seeds == 0).any())
+        if 1 in counts:
+            several += "; without ±, one seed"
+        ours = "Ours: one seed." if counts == [1] else f"Ours: {several}."
+        if empty := (seeds == 0).sum():
+            ours += f" {empty} of {len(seeds)} cells were not {run} at this scale."
     repeats = " or ".join(f"{n:g}" for n in sorted(numbers["published_runs"].dropna().unique()))
     spread = f" ±: standard deviation over {repeats} runs." if repeats else ""
     return [ours, f"Published: {context.label} of {context.source}.{spread}"]

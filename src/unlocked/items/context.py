@@ -58,7 +58,7 @@ class Context:
         dirty = " (modified)" if runs["dirty"].any() else ""
         return (
             f"scale {self.scale} · {data_titles(runs)} · {plural(runs['seed'].nunique(), 'seed')} · "
-            f"{plural(len(runs), 'run')}{lost(runs)} · commit {', '.join(commits[:3])}{dirty}"
+            f"{plural(len(runs), 'run')}{format_incomplete(runs)} · commit {', '.join(commits[:3])}{dirty}"
         )
 
     @property
@@ -70,10 +70,10 @@ class Context:
     @property
     def facts(self) -> dict[str, str]:
         """Scale, data, seeds, number of runs and their cost, as texts for reports."""
-        return facts(self.frames.runs, self.scale, self.planned)
+        return describe_runs(self.frames.runs, self.scale, self.planned)
 
 
-def facts(runs: pd.DataFrame, scale: str, planned: int, origin: str = "") -> dict[str, str]:
+def describe_runs(runs: pd.DataFrame, scale: str, planned: int, origin: str = "") -> dict[str, str]:
     """Return scale, data, seeds, number of runs and their cost as texts.
 
     `runs` are those that exist, `planned` is the number that there should be. `origin` says where runs without a record
@@ -81,34 +81,36 @@ def facts(runs: pd.DataFrame, scale: str, planned: int, origin: str = "") -> dic
     """
     if not planned:
         return {"Scale": scale, "Runs": "none: computed without training"}
-    known = {"Scale": scale, "Data": NONE, "Seeds": NONE, "Runs": counted(runs, planned, origin)}
+    facts = {"Scale": scale, "Data": NONE, "Seeds": NONE, "Runs": format_run_count(runs, planned, origin)}
     if len(runs):
         memory = human_bytes(runs["memory_mb"].max() * 2**20)
-        known |= {"Data": data_titles(runs), "Seeds": ", ".join(map(str, sorted(runs["seed"].unique())))}
+        facts |= {"Data": data_titles(runs), "Seeds": ", ".join(map(str, sorted(runs["seed"].unique())))}
         seconds = runs["wall_seconds"].sum(min_count=1)  # unknown for some old records
-        known["Cost"] = f"{human_time(seconds)} in all, at most {memory} of memory" if seconds > 0 else NONE
-    return known
+        facts["Cost"] = f"{human_time(seconds)} in all, at most {memory} of memory" if seconds > 0 else NONE
+    return facts
 
 
-def counted(runs: pd.DataFrame, planned: int, origin: str = "") -> str:
+def format_run_count(runs: pd.DataFrame, planned: int, origin: str = "") -> str:
     """Return the number of runs as text, e.g. `30`, `20 of 30 recorded` or `30 (2 diverged)`.
 
     `origin` says where the runs come from if they have no records here.
     """
     if origin:
-        return f"{len(runs)}{lost(runs)}, {origin}"
-    return (str(planned) if len(runs) == planned else f"{len(runs)} of {planned} recorded") + lost(runs)
+        return f"{len(runs)}{format_incomplete(runs)}, {origin}"
+    return (str(planned) if len(runs) == planned else f"{len(runs)} of {planned} recorded") + format_incomplete(runs)
 
 
 def data_titles(runs: pd.DataFrame) -> str:
     """Return the titles of the runs' data sets, as in captions. Copies that differ from the original are described."""
-    known = runs.reindex(columns=["data.name", "data_copies"]).astype(object)
-    pairs = known.where(known.notna(), "").drop_duplicates().itertuples(index=False, name=None)
+    data = runs.reindex(columns=["data.name", "data_copies"]).astype(object)
+    pairs = data.where(data.notna(), "").drop_duplicates().itertuples(index=False, name=None)
     titles = sorted((DATASETS[name].title if name in DATASETS else "no data set", copies) for name, copies in pairs)
-    return ("; " if any(copies for _, copies in titles) else ", ").join(", ".join(filter(None, one)) for one in titles)
+    return ("; " if any(copies for _, copies in titles) else ", ").join(
+        ", ".join(filter(None, words)) for words in titles
+    )
 
 
-def note_of_rate(runs: pd.DataFrame) -> str:
+def note_learning_rate(runs: pd.DataFrame) -> str:
     """Return a sentence for captions with the learning rate; empty unless all runs share one."""
     rates = runs.get("optim.lr", pd.Series(dtype=float)).dropna().unique()
     if len(rates) != 1:
@@ -126,7 +128,7 @@ def note_of_copies(runs: pd.DataFrame) -> str:
     return f" Trained on {data_titles(copied)}." if len(copied) else ""
 
 
-def lost(runs: pd.DataFrame) -> str:
+def format_incomplete(runs: pd.DataFrame) -> str:
     """Return ` (2 diverged, 1 unfinished)`; empty if all runs are completed."""
     counts = {name: int(runs[name].dropna().astype(bool).sum()) for name in ("diverged", "unfinished") if name in runs}
     text = ", ".join(f"{count} {name}" for name, count in counts.items() if count)

@@ -19,16 +19,17 @@ def name_copies(runs: pd.DataFrame) -> pd.Series:
     """Return the name of each run's copy, for the runs whose data set occurs in several copies."""
     if "data_checksum" not in runs or runs["data_checksum"].nunique() < 2:
         return pd.Series(dtype=object)
-    known = runs.reindex(columns=[*_READING, "data_checksum"]).dropna(subset="data.name").astype(object)
-    known = known.where(known.notna(), "")
-    is_ambiguous = known.groupby(_READING, sort=False)["data_checksum"].transform("nunique") > 1
-    rows = zip(known["data.name"], known["data_copies"], known["data_checksum"], is_ambiguous, strict=True)
+    readings = runs.reindex(columns=[*_READING, "data_checksum"]).dropna(subset="data.name").astype(object)
+    readings = readings.where(readings.notna(), "")
+    is_ambiguous = readings.groupby(_READING, sort=False)["data_checksum"].transform("nunique") > 1
+    rows = zip(readings["data.name"], readings["data_copies"], readings["data_checksum"], is_ambiguous, strict=True)
     names = [
-        f"{DATASETS[name].title if name in DATASETS else name}, {copies or 'original'}" + f" {digest[:8]}" * ambiguous
+        f"{DATASETS[name].title if name in DATASETS else name}, {copies or 'original'}"
+        + (f" {digest[:8]}" if ambiguous else "")
         for name, copies, digest, ambiguous in rows
     ]
-    labels = pd.Series(names, known.index, dtype=object)
-    return labels[labels.groupby(known["data.name"]).transform("nunique") > 1]
+    labels = pd.Series(names, readings.index, dtype=object)
+    return labels[labels.groupby(readings["data.name"]).transform("nunique") > 1]
 
 
 def find_other_copies(runs: pd.DataFrame, groups: pd.Series, own: Container[str]) -> pd.Series:
@@ -48,7 +49,7 @@ def mark_copies(runs: pd.DataFrame) -> dict[str, str]:
     """Return a mark for each copy of a data set but the one that most runs have, by the name of the copy."""
     names = name_copies(runs)
     by_data = names.groupby(runs.loc[names.index, "data.name"]) if len(names) else ()
-    rare = [name for _, own in by_data for name in own.value_counts().index[1:]]
+    rare = [name for _, copies in by_data for name in copies.value_counts().index[1:]]
     return {name: MARK * count for count, name in enumerate(rare, 1)}
 
 
@@ -63,7 +64,8 @@ def note_copies(runs: pd.DataFrame, left_out: pd.Series | None = None) -> str:
 
 def _describe_copies(names: pd.Series) -> str:
     """Return copies with their runs, or with the number of these: `CIFAR-10, JPEG copies (12 runs); …`."""
-    runs = {name: own.index for name, own in names.groupby(names, sort=False)}
+    runs = {name: members.index for name, members in names.groupby(names, sort=False)}
     return "; ".join(
-        f"{name} ({', '.join(own) if len(own) <= NAMED else plural(len(own), 'run')})" for name, own in runs.items()
+        f"{name} ({', '.join(members) if len(members) <= NAMED else plural(len(members), 'run')})"
+        for name, members in runs.items()
     )

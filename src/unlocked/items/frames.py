@@ -34,7 +34,7 @@ class Frames:
         for key, value in settings.items():
             column = self.column(key.replace("__", "."))
             allowed = value if isinstance(value, (list, tuple)) else [value]
-            present = [one for one in allowed if one is not None]
+            present = [choice for choice in allowed if choice is not None]
             chosen &= column.isin(present) | (column.isna() & (None in allowed))
         return self.where(chosen)
 

@@ -134,27 +134,27 @@ def _spell(symbol: str) -> str:
     return symbol if is_latin or symbol in "‘’“”—•€" else f"(U+{ord(symbol):04X})"
 
 
-def header(value: str, numeric: bool) -> str:
+def wrap_header(value: str, numeric: bool) -> str:
     """Return a column's title, broken into short lines so that it does not widen a column of numbers."""
     lines = textwrap.wrap(value, HEADER, break_long_words=False) or [""]
     stacked = r"\\".join(map(text, lines))
     return stacked if len(lines) == 1 else rf"\shortstack[{'r' if numeric else 'l'}]{{{stacked}}}"
 
 
-def columns(longest: Sequence[int], numeric: Sequence[bool], width: str, narrow: int = WIDE) -> str:
+def format_column_spec(longest: Sequence[int], numeric: Sequence[bool], width: str, narrow: int = WIDE) -> str:
     """Return the column specification: numbers aligned to the right, long texts as paragraphs of the given width.
 
     `longest` has the length of the longest cell of each column. Other texts are broken after `narrow` characters.
     """
 
     def specify_text(length: int) -> str:
-        own = width if length > WIDE else f"{narrow / 2:g}em"
-        return rf">{{\raggedright\arraybackslash}}p{{{own}}}" if length > narrow else "l"
+        column_width = width if length > WIDE else f"{narrow / 2:g}em"
+        return rf">{{\raggedright\arraybackslash}}p{{{column_width}}}" if length > narrow else "l"
 
     return "".join("r" if number else specify_text(length) for length, number in zip(longest, numeric, strict=True))
 
 
-def shared(longest: Sequence[int]) -> str:
+def share_page_width(longest: Sequence[int]) -> str:
     """Return the width of each column with long texts in a table that fills the page.
 
     These columns share the space that the short columns leave.
@@ -172,8 +172,10 @@ def render(table: Table, caption: str, label: str) -> str:
     return (LONG if breaks else FLOAT).substitute(
         caption=rf"\caption{{{text(caption)}}}",
         label=rf"\label{{tab:{label}}}",
-        columns=columns(longest, table.numeric, *((shared(longest), NARROW) if breaks else ("4.5cm", WIDE))),
-        head=" & ".join(map(header, table.columns, table.numeric)),
+        columns=format_column_spec(
+            longest, table.numeric, *((share_page_width(longest), NARROW) if breaks else ("4.5cm", WIDE))
+        ),
+        head=" & ".join(map(wrap_header, table.columns, table.numeric)),
         lines="\n".join(" & ".join(row) + r" \\" for row in table.emphasised(r"\textit{{{}}}", text)),
         notes="\n".join(rf"\par {text(note)}" for note in table.notes),
     )

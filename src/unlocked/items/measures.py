@@ -1,6 +1,6 @@
 """Measures that reduce a metric to one number per run, so that figures and claims can compare runs.
 
-Except for `exponent`, they take `Frames` and return a series indexed by run id.
+Except for `fit_exponent`, they take `Frames` and return a series indexed by run id.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import pandas as pd
 from unlocked.items.frames import Frames
 
 
-def settled(frames: Frames, metric: str) -> pd.Series:
+def mean_of_second_half(frames: Frames, metric: str) -> pd.Series:
     """Return the mean of a metric over all its indices and the second half of each run.
 
     The half is counted in gradients, or in virtual time if the run computes no gradients.
@@ -19,13 +19,13 @@ def settled(frames: Frames, metric: str) -> pd.Series:
     return _settled_by_index(frames, metric).groupby("run").mean().reindex(frames.runs.index)
 
 
-def settled_rise(frames: Frames, metric: str) -> pd.Series:
+def rise_in_second_half(frames: Frames, metric: str) -> pd.Series:
     """Return a metric's last index minus its first, each as a mean over the second half of the run."""
     values = _settled_by_index(frames, metric).groupby("run")
     return (values.last() - values.first()).reindex(frames.runs.index)
 
 
-def growth(frames: Frames, metric: str) -> pd.Series:
+def last_to_first_ratio(frames: Frames, metric: str) -> pd.Series:
     """Return a metric's last value at its last index, divided by that at its first index."""
     rows = frames.history[frames.history["metric"] == metric].sort_values("step", kind="stable")
     values = rows.groupby(["run", "index"])["value"].last().groupby("run")
@@ -39,7 +39,7 @@ def _settled_by_index(frames: Frames, metric: str) -> pd.Series:
     return late.groupby(["run", "index"])["value"].mean()
 
 
-def over_training(frames: Frames, metric: str) -> pd.Series:
+def mean_over_training(frames: Frames, metric: str) -> pd.Series:
     """Return the mean of a metric over each run's evaluations after the start."""
     rows = frames.rows(metric)
     return rows[rows["step"] > 0].groupby("run")["value"].mean().reindex(frames.runs.index)
@@ -52,8 +52,8 @@ def consensus(frames: Frames) -> pd.Series:
     learning rate falls in the second half, so a mean over that half alone would mostly show how fast a method forgets
     earlier distances. A study has a constant learning rate, and the mean is over its second half.
     """
-    training = over_training(frames, "consensus_distance")
-    return training.where(frames.runs["study"] == "training", settled(frames, "consensus_distance"))
+    training = mean_over_training(frames, "consensus_distance")
+    return training.where(frames.runs["study"] == "training", mean_of_second_half(frames, "consensus_distance"))
 
 
 def geometric_mean(frames: Frames, metric: str) -> pd.Series:
@@ -69,12 +69,12 @@ def mean(frames: Frames, metric: str) -> pd.Series:
     return frames.last(metric).mean(axis=1).reindex(frames.runs.index)
 
 
-def lowest(frames: Frames) -> pd.Series:
+def lowest_loss(frames: Frames) -> pd.Series:
     """Return the lowest training loss of the workers in each run."""
     return frames.rows("train_loss").groupby("run")["value"].min().reindex(frames.runs.index)
 
 
-def time_to(frames: Frames, loss: float) -> pd.Series:
+def time_to_loss(frames: Frames, loss: float) -> pd.Series:
     """Return the virtual time at which the workers' training loss first falls to `loss`.
 
     It is interpolated between evaluations, and infinite if the loss is never reached.
@@ -89,6 +89,6 @@ def time_to(frames: Frames, loss: float) -> pd.Series:
     return pd.Series(times, index=frames.runs.index, dtype=float)
 
 
-def exponent(x: pd.Series, y: pd.Series) -> float:
+def fit_exponent(x: pd.Series, y: pd.Series) -> float:
     """Return the least-squares slope of log(y) against log(x)."""
     return float(np.polyfit(np.log(np.asarray(x, float)), np.log(np.asarray(y, float)), 1)[0])

@@ -59,15 +59,15 @@ def drawn_from(measure: Measure) -> Callable[[Draw], Callable[[Context], Figure 
         @functools.wraps(draw)
         def build(context: Context) -> Figure | Table:
             numbers = measure(context) if context.numbers is None else context.numbers
-            made = draw(numbers, context)
-            return replace(made, numbers=numbers) if isinstance(made, Table) else Figure(made, numbers)
+            drawn = draw(numbers, context)
+            return replace(drawn, numbers=numbers) if isinstance(drawn, Table) else Figure(drawn, numbers)
 
         return build
 
     return of_two_steps
 
 
-def draws_numbers(function: object) -> bool:
+def can_draw_from_csv(function: object) -> bool:
     """Return whether an item's function was made with `drawn_from`."""
     return hasattr(function, "__wrapped__")
 
@@ -83,7 +83,7 @@ def save(item: Figure | Table, stem: Path, context: Context) -> list[Path]:
     A figure has `<stem>.{pdf,png,svg,csv,json}`, a table has `<stem>.{md,tex,csv,json}`.
     """
     about = {key: getattr(context, key) for key in ("name", "title", "caption", "footer", "facts")}
-    about |= pictures(item, stem, context) if isinstance(item, Figure) else texts(item, stem, context)
+    about |= _write_pictures(item, stem, context) if isinstance(item, Figure) else _write_texts(item, stem, context)
     write_text(stem.with_suffix(".json"), json.dumps(about, indent=1, ensure_ascii=False) + "\n")
     atomically(stem.with_suffix(".csv"), partial(item.numbers.to_csv, index=False, float_format="%.6g"))
     return sorted(stem.parent.glob(f"{stem.name}.*"))
@@ -94,7 +94,7 @@ def write_text(path: Path, text: str) -> Path:
     return atomically(path, lambda temporary: temporary.write_text(text, encoding="utf-8"))
 
 
-def pictures(item: Figure, stem: Path, context: Context) -> dict[str, Any]:
+def _write_pictures(item: Figure, stem: Path, context: Context) -> dict[str, Any]:
     """Write a figure in all formats and return its part of the JSON file: its size on a screen, in CSS pixels.
 
     The files' metadata contain scale, data, seeds and commit.
@@ -126,10 +126,10 @@ def draw_picture(
     """Write a figure to one file. PNG files get 256 colours, which looks the same and takes a third of the space."""
     canvas.savefig(path, format=kind, metadata=metadata, bbox_inches=box, dpi=DOTS)
     if kind == "png":
-        with_a_palette(path)
+        reduce_colours(path)
 
 
-def with_a_palette(png: Path) -> None:
+def reduce_colours(png: Path) -> None:
     """Reduce a PNG file to 256 colours. Its text metadata and its size on paper stay the same."""
     with Image.open(png) as image:
         about = PngImagePlugin.PngInfo()
@@ -141,7 +141,7 @@ def with_a_palette(png: Path) -> None:
         few.save(png, "PNG", optimize=True, dpi=image.info["dpi"], pnginfo=about)
 
 
-def texts(item: Table, stem: Path, context: Context) -> dict[str, Any]:
+def _write_texts(item: Table, stem: Path, context: Context) -> dict[str, Any]:
     """Write a table as Markdown and LaTeX and return its part of the JSON file: the table as plain values.
 
     Both files include title, caption and footer, so that they can be read on their own.

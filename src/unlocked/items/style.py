@@ -72,7 +72,7 @@ def new(
     return figure, figure.subplots(rows, columns, **options)
 
 
-def log_ticks(ax: Axes, values: Sequence[float]) -> None:
+def set_log_ticks(ax: Axes, values: Sequence[float]) -> None:
     """Set exactly these values as ticks of a logarithmic x axis."""
     ax.set_xticks(values, [f"{value:g}" for value in values])
     for label in ax.get_xticklabels() if len(values) > 6 else ():
@@ -80,7 +80,7 @@ def log_ticks(ax: Axes, values: Sequence[float]) -> None:
     ax.xaxis.set_minor_locator(NullLocator())
 
 
-def panel(axes: Iterable[Axes], titles: Sequence[str]) -> None:
+def set_panel_titles(axes: Iterable[Axes], titles: Sequence[str]) -> None:
     """Set the titles of the panels, preceded by (a), (b), ..."""
     for letter, ax, title in zip("abcdefgh", axes, titles, strict=False):
         ax.set_title(f"({letter}) {title}", loc="left")
@@ -98,8 +98,8 @@ def shared_legend(figure: Figure, columns: int) -> None:
     handles: dict[str, Any] = {}
     for ax in figure.axes:
         handles |= dict(zip(*reversed(ax.get_legend_handles_labels()), strict=True))
-        if own := ax.get_legend():
-            own.remove()
+        if rows := ax.get_legend():
+            rows.remove()
     legend_below(figure, list(handles.values()), list(handles), columns)
 
 
@@ -114,7 +114,7 @@ def legends_below(axes: Iterable[Axes], columns: int | Sequence[int] = 2) -> Non
             ax.text(0.5, 0.5, "not run", transform=ax.transAxes, ha="center", va="center")
 
 
-def sequence(count: int) -> list[Any]:
+def sequential_colours(count: int) -> list[Any]:
     """Return colours from dark to light for ordered categories other than methods, e.g. blocks or graphs."""
     return list(colormaps["viridis"](np.linspace(0, 0.9, count)))
 
@@ -122,7 +122,7 @@ def sequence(count: int) -> list[Any]:
 MOST_BETWEEN = 20  # maximum number of ticks without a label on an axis
 
 
-def plain(axis: Axis) -> None:
+def label_log_axis(axis: Axis) -> None:
     """Label a logarithmic axis with plain numbers (0.2, 0.5, 1, ...) if it spans no more than two decades."""
     low, high = sorted(axis.get_view_interval())
     fixed = isinstance(axis.get_major_locator(), FixedLocator)
@@ -146,17 +146,17 @@ def plain(axis: Axis) -> None:
     axis.set_minor_formatter(NullFormatter())
 
 
-def percent(*axes: Axes) -> None:
+def show_percent(*axes: Axes) -> None:
     """Show fractions on the y axes as percentages."""
     for ax in axes:
         ax.yaxis.set_major_formatter(PercentFormatter(1.0, symbol=""))
 
 
 def finish(figure: Figure) -> None:
-    """Apply `plain` to all axes of a figure."""
+    """Apply `label_log_axis` to all axes of a figure."""
     for ax in figure.axes:
-        plain(ax.xaxis)
-        plain(ax.yaxis)
+        label_log_axis(ax.xaxis)
+        label_log_axis(ax.yaxis)
 
 
 def curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:
@@ -166,9 +166,9 @@ def curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band
     """
     if "unfinished" in data and (is_unfinished := data["unfinished"].notna()).any():
         options = {**look, **UNFINISHED, "marker": look.get("marker") or UNFINISHED["marker"]}
-        for progress, own in data.assign(x=np.asarray(x)).groupby("unfinished"):
+        for progress, rows in data.assign(x=np.asarray(x)).groupby("unfinished"):
             label = f"{look.get('label', '_')} (unfinished: {progress})"
-            ax.plot(own["x"], own["mean"], **options | {"label": label})
+            ax.plot(rows["x"], rows["mean"], **options | {"label": label})
         if is_unfinished.all():
             return
         x = np.asarray(x)[~is_unfinished]
@@ -199,13 +199,13 @@ def draw_curves(
             diverged, their number is added to the label.
         band: Whether to draw the range.
     """
-    for key, own in numbers.groupby(list(by), dropna=False, sort=False):
+    for key, rows in numbers.groupby(list(by), dropna=False, sort=False):
         options = look(*key)
-        lost = int(own["diverged"].max())
+        lost = int(rows["diverged"].max())
         if lost:
-            count = lost + int(own["runs"].fillna(0).max())
+            count = lost + int(rows["runs"].fillna(0).max())
             options = options | {"label": f"{options['label']} ({lost} of {count} diverged)"}
         for ax, metric, x in panels:
-            data = own[(own["metric"] == metric) & own[x].notna()]
-            if len(data) or "unfinished" not in own or own["unfinished"].isna().any():
+            data = rows[(rows["metric"] == metric) & rows[x].notna()]
+            if len(data) or "unfinished" not in rows or rows["unfinished"].isna().any():
                 curve(ax, data[x], data, options, band=band)

@@ -135,8 +135,8 @@ class Table:
     @staticmethod
     def from_json(values: Mapping[str, Any]) -> Table:
         """Return a table from the values of `to_json`. It has no `numbers`."""
-        own = {key: tuple(value) if isinstance(value, list) else value for key, value in values.items()}
-        return Table(**own | {"rows": tuple(map(tuple, values["rows"]))})
+        fields = {key: tuple(value) if isinstance(value, list) else value for key, value in values.items()}
+        return Table(**fields | {"rows": tuple(map(tuple, values["rows"]))})
 
 
 def tabulate(
@@ -160,10 +160,10 @@ def tabulate(
     """
     printed: dict[str, dict[str, str]] = {}
     for record in shown.to_dict("records"):
-        own = printed.setdefault(row.format_map(record), {})
+        row_texts = printed.setdefault(row.format_map(record), {})
         for header, cell in cells.items():
             if text := cell(record):
-                own[header.format_map(record)] = text
+                row_texts[header.format_map(record)] = text
     texts = pd.DataFrame(list(printed.values()), index=pd.Index(printed, name=corner)).fillna(NONE)
     numeric = [all(re.match(rf"{NONE}|-?\d", text) for text in texts[name]) for name in texts]
     return Table.of_texts(

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from unlocked.analysis.accuracy import NOT_JUDGED, judge_accuracy
 from unlocked.items.cell import TableCell
-from unlocked.papers.acid.items.methods import named
+from unlocked.papers.acid.items import methods as gossip_methods
 from unlocked.papers.forward_gradient.items.names import name_method
 from unlocked.planning.plan import Item
 from unlocked.planning.shipped_files import UNFINISHED
@@ -49,7 +49,11 @@ class Training:
         """The method and net in words."""
         run = self.record.run
         if run.paper == "acid":
-            words = [named(run["method"], run.get("rate") or math.nan), run.get("graph"), f"{run['workers']} workers"]
+            words = [
+                gossip_methods.name_method(run["method"], run.get("rate") or math.nan),
+                run.get("graph"),
+                f"{run['workers']} workers",
+            ]
         else:
             words = [name_method(self.record.row()), f"width {run['model.width']:g}"]
         return ", ".join(filter(None, words))
@@ -67,11 +71,11 @@ def list_accuracy_cells(item: Item) -> list[TableCell]:
 
 def _find_cells(sources: Sources) -> dict[str, tuple[Item, TableCell]]:
     """Return for each finished or begun run of a published accuracy the first table that prints it, and its cell."""
-    known = sources.catalogue.known
+    begun = sources.catalogue.known
     places: dict[str, tuple[Item, TableCell]] = {}
     for item in sources.plan.items.values():
         for cell in list_accuracy_cells(item):
-            places |= {name: (item, cell) for name in cell.possible if name in known and name not in places}
+            places |= {name: (item, cell) for name in cell.possible if name in begun and name not in places}
     return places
 
 

@@ -98,7 +98,9 @@ class _Pairs:
         both = pd.concat([self._paper.runs.filter(self._addition.runs, axis="index"), self._added.runs])
         lost = len(self._added.diverged)
         text = f"{ADDED} Not the paper's: the same seeds, learning rate and settings, but {self._addition.changes}"
-        return text + f" ({lost} diverged)" * bool(lost) + "." + note_copies(both[~both.index.duplicated()])
+        if lost:
+            text += f" ({lost} diverged)"
+        return f"{text}." + note_copies(both[~both.index.duplicated()])
 
     def _measure(self, frames: Frames, names: Iterable[str]) -> pd.Series:
         return self._build(frames.where(frames.runs.index.isin(names))).numbers["ours"]
@@ -107,13 +109,13 @@ class _Pairs:
         """Return a table with two more rows for each row of the compared cells: values, and differences."""
         if self._frames.runs.empty:
             return _append_rows(table, {self._label: {table.columns[1]: self._progress}}, self.describe(), [])
-        made = self._build(self._frames)
-        place, format_value = made.layout
+        built = self._build(self._frames)
+        place, format_value = built.layout
         seeds = self._frames.runs.groupby("seed").groups.items()
         by_seed = {
             seed: self._measure(self._frames, names) - self._measure(self._paper, names) for seed, names in seeds
         }
-        cells = made.numbers.query("runs + diverged > 0").to_dict("index")
+        cells = built.numbers.query("runs + diverged > 0").to_dict("index")
         is_one_row = len({row for cell in cells.values() for row, _ in place(cell)}) == 1
         rows: dict[str, dict[str, str]] = {}
         numbers = []
@@ -137,10 +139,10 @@ class _Pairs:
         if self._frames.completed.runs.empty:
             return figure
         others = self._paper.runs.drop(index=self._frames.runs.index, errors="ignore")  # panels depend on all runs
-        made = self._build(Frames(pd.concat([self._frames.runs, others.assign(diverged=False)]), self._frames.history))
-        for source, target in zip(made.canvas.axes, figure.canvas.axes, strict=True):
+        built = self._build(Frames(pd.concat([self._frames.runs, others.assign(diverged=False)]), self._frames.history))
+        for source, target in zip(built.canvas.axes, figure.canvas.axes, strict=True):
             self._copy_curves(source, target, lines)
-        numbers = made.numbers.dropna(subset="mean").assign(**self._columns)
+        numbers = built.numbers.dropna(subset="mean").assign(**self._columns)
         return replace(figure, numbers=pd.concat([figure.numbers, numbers]))
 
     def _copy_curves(self, source: Any, target: Axes, lines: dict[str, Line2D]) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from unlocked._utils.units import plural
 from unlocked.items import output
-from unlocked.items.context import Context, note_of_copies, note_of_rate
+from unlocked.items.context import Context, note_learning_rate, note_of_copies
 from unlocked.items.copies import note_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
@@ -25,7 +25,7 @@ from unlocked.settings import flatten
 from unlocked.store.catalogue import can_draw
 
 
-def context_of(item: Item, plan: Plan, results: Path) -> Context:
+def load_context(item: Item, plan: Plan, results: Path) -> Context:
     """Load an item's recorded or shipped runs and return the context for its function."""
     return gather_context(item, Sources(plan, results, Path(os.devnull)))
 
@@ -44,22 +44,23 @@ def gather_context(item: Item, sources: Sources) -> Context:
         item, {*frames.runs.index, *others.index}
     ):
         lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
-        raise MissingRuns(f"{lacks}: {sources.command(item.name)}" + f" cells={item.name}" * (not wanted))
+        selection = "" if wanted else f" cells={item.name}"
+        raise MissingRuns(f"{lacks}: {sources.command(item.name)}{selection}")
     if missing and not item.experiments and (lost := sources.shipped_table.index.intersection(missing).tolist()):
         lacks = f"{len(lost)} of its {plural(len(wanted), 'run')} were shipped without their histories"
         raise MissingRuns(f"{lacks}: {sources.command(item.name)}")
     shown = item.showing({*frames.runs.index, *unfinished}) if item.experiments else item
-    known = context(shown, plan, frames)
+    context = make_context(shown, plan, frames)
     notes = note_copies(frames.runs, others) + note_restarts(frames.runs) + note_unfinished(unfinished)
     if unfinished and item.config.over_time:
         notes += " Each is a thin line of its own, without a band."
-    caption = known.caption + notes
-    return replace(known, caption=caption, unfinished=unfinished, planned=len(shown.runs or item.possible_runs))
+    caption = context.caption + notes
+    return replace(context, caption=caption, unfinished=unfinished, planned=len(shown.runs or item.possible_runs))
 
 
-def context(item: Item, plan: Plan, frames: Frames) -> Context:
+def make_context(item: Item, plan: Plan, frames: Frames) -> Context:
     """Return the context for an item's function, given the data of its runs."""
-    rate = note_of_rate(frames.runs) if item.config.kind == "figure" else ""  # tables state the rates in a note
+    rate = note_learning_rate(frames.runs) if item.config.kind == "figure" else ""  # tables state the rates in a note
     return Context(
         name=item.name,
         title=item.title,
@@ -80,13 +81,14 @@ def context(item: Item, plan: Plan, frames: Frames) -> Context:
 def describe_rates(paper: str, plan: Plan) -> str:
     """Describe how the learning rates of a paper's runs were chosen, for the notes of tables."""
     if not any(rate.choice for rate in plan.scale.rates.get(paper, ())):
-        own = plan.scale.papers.get(paper)
-        if own and own.recipes and "optim.lr" not in flatten(own.training):
+        settings = plan.scale.papers.get(paper)
+        if settings and settings.recipes and "optim.lr" not in flatten(settings.training):
             return "the paper's for each method"
         return "the scale's own, not tuned by method"
     workers = getattr(plan.scale.papers[paper], "largest", 0)
     methods = "each of the paper's methods" if "compare" in plan.runtime else "each method"
-    return f"chosen for {methods} by accuracy" + f" with {workers} workers" * bool(workers) + ", on other seeds"
+    size = f" with {workers} workers" if workers else ""
+    return f"chosen for {methods} by accuracy{size}, on other seeds"
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
@@ -95,14 +97,14 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
 
 
 def write_item(item: Item, sources: Sources, figures: Path) -> list[Path]:
-    known = gather_context(item, sources)
-    drawn, known = add_methods(draw_item(item, known), item, known, sources)
-    return output.save(drawn, item.stem(figures, sources.plan.scale.name), known)
+    context = gather_context(item, sources)
+    drawn, context = add_methods(draw_item(item, context), item, context, sources)
+    return output.save(drawn, item.stem(figures, sources.plan.scale.name), context)
 
 
-def draw_item(item: Item, known: Context) -> output.Figure | Table:
+def draw_item(item: Item, context: Context) -> output.Figure | Table:
     """Draw the figure or make the table. Tables get extra columns with the values that the paper published."""
-    drawn: output.Figure | Table = pkgutil.resolve_name(item.config.build)(known)
+    drawn: output.Figure | Table = pkgutil.resolve_name(item.config.build)(context)
     if isinstance(drawn, Table):
         return published.add_published(drawn, published.select_user_values(item.paper, item.id))
     return drawn

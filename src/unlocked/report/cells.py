@@ -37,29 +37,29 @@ def list_cells(sources: Sources, selection: str) -> list[dict[str, Any]]:
     catalogue = sources.catalogue
     measure = functools.cache(lambda name: _measure_item(plan.items[name], sources))
     rows = []
-    for one in cells:
-        frames, values = measure(one.item.name)
-        value = values[one.item.experiments.index(one.cell)]
-        missing = [name for name in one.runs if not catalogue.has_result(name)]
-        is_shipped = not missing and not catalogue.recorded.issuperset(one.runs)
+    for selected in cells:
+        frames, values = measure(selected.item.name)
+        value = values[selected.item.experiments.index(selected.cell)]
+        missing = [name for name in selected.runs if not catalogue.has_result(name)]
+        is_shipped = not missing and not catalogue.recorded.issuperset(selected.runs)
         rows.append(
-            _describe_cell(one)
+            _describe_cell(selected)
             | {name: None if pd.isna(value.get(name)) else value[name] for name in _MEASURED}
             | {
-                "our_data": data_titles(frames.runs.filter(one.cell.possible, axis="index")),
+                "our_data": data_titles(frames.runs.filter(selected.cell.possible, axis="index")),
                 "missing": missing,
                 "shipped": is_shipped,
-                "seconds": {name: round(catalogue.estimate_seconds(name), 1) for name in one.runs},
-                "command": format_command(sources, one.selection, is_shipped),
+                "seconds": {name: round(catalogue.estimate_seconds(name), 1) for name in selected.runs},
+                "command": format_command(sources, selected.selection, is_shipped),
             }
         )
     return rows
 
 
-def _describe_cell(one: Selected) -> dict[str, Any]:
-    cell = one.cell
+def _describe_cell(selected: Selected) -> dict[str, Any]:
+    cell = selected.cell
     return {
-        "item": one.item.name,
+        "item": selected.item.name,
         "settings": dict(cell.settings),
         "metric": cell.metric,
         "published": cell.value,
@@ -83,7 +83,12 @@ def _measure_item(item: Item, sources: Sources) -> tuple[Frames, list[Row]]:
 def format_command(sources: Sources, selection: str, again: bool = False) -> str:
     """Return the command that trains a selection with the settings and folders of `sources`."""
     plan = sources.plan
-    settings = {"scale": plan.scale.name, "cells": selection, "again": "true" * again, "set": " ".join(plan.overrides)}
+    settings = {
+        "scale": plan.scale.name,
+        "cells": selection,
+        "again": "true" if again else "",
+        "set": " ".join(plan.overrides),
+    }
     home = Path.cwd() if paths.ROOT == paths.WHEEL_COPY else paths.ROOT  # where the command works
     for key, folder, usual in (("results", sources.results, "results"), ("figures", sources.figures, "paper_figures")):
         settings[key] = "" if folder.resolve() == (home / usual).resolve() else os.path.abspath(folder)
@@ -99,7 +104,7 @@ def format_cells(sources: Sources, rows: Sequence[Row], selection: str) -> str:
     by_item: dict[str, list[Row]] = {}
     for row in rows:
         by_item.setdefault(row["item"], []).append(row)
-    parts = [_format_item(sources, sources.plan.items[name], own) for name, own in by_item.items()]
+    parts = [_format_item(sources, sources.plan.items[name], item_rows) for name, item_rows in by_item.items()]
     papers = dict.fromkeys(sources.plan.items[name].paper for name in by_item)
     parts += filter(None, (sources.plan.scale.papers[paper].warning for paper in papers))
     done = sum(row["runs"] + row["diverged"] > 0 for row in rows)

@@ -27,18 +27,18 @@ def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
     plan = sources.plan
     words = selection if parse_words(selection)[0] else " ".join([*FIGURES, selection])
     names = dict.fromkeys(name for cell in select_cells(plan, words, any_seed=True) for name in cell.runs)
-    known = filter(sources.catalogue.known.__contains__, names)
-    plotted = [name for name in known if curve_check.is_published(plan.possible_runs[name], plan.items_of(name))]
-    found = {}
+    begun = filter(sources.catalogue.known.__contains__, names)
+    plotted = [name for name in begun if curve_check.is_published(plan.possible_runs[name], plan.items_of(name))]
+    records = {}
     for record in (*sources.load_records(plotted), *sources.load_unfinished(plotted)):
         is_recorded = record.run_id in sources.catalogue.recorded and not record.unfinished
         if not is_recorded and (saved := sources.catalogue.find_checkpoint(record.run_id)):
-            found[record.run_id] = load_unfinished(saved, record.run)
+            records[record.run_id] = load_unfinished(saved, record.run)
         else:
-            found[record.run_id if is_recorded else f"{record.run_id} (shipped)"] = record
-    if not found:
+            records[record.run_id if is_recorded else f"{record.run_id} (shipped)"] = record
+    if not records:
         raise DataError(f"no selected run at the scale {plan.scale.name} has begun a published curve: {PROGRAM} check")
-    return found
+    return records
 
 
 def _measure(record: Record) -> pd.DataFrame:
@@ -47,7 +47,13 @@ def _measure(record: Record) -> pd.DataFrame:
 
 def _list_rows(distances: pd.DataFrame) -> list[list[str]]:
     return [
-        [published_curves.QUANTITIES[metric], str(points), str(step), *(_format(one, metric) for one in both), verdict]
+        [
+            published_curves.QUANTITIES[metric],
+            str(points),
+            str(step),
+            *(_format(distance, metric) for distance in both),
+            verdict,
+        ]
         for metric, points, step, *both, verdict in distances.itertuples(index=False)
     ]
 

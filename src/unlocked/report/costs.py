@@ -41,30 +41,32 @@ def table(plan: Plan, results: Path) -> pd.DataFrame:
     """
     folder = results / plan.scale.name
     items = plan.default_items
-    drawn = pd.DataFrame({name: benchmark(folder / item.paper, item.id) for name, item in items.items()}).T
+    drawn = pd.DataFrame({name: read_benchmark(folder / item.paper, item.id) for name, item in items.items()}).T
     # Snakemake cannot measure CPU time and memory of drawing, which happens in the preloaded process.
     drawn = drawn.assign(cpu_time=drawn["s"], max_rss=math.nan)
     read = {name: run for name, run in plan.default_runs.items() if plan.wanted_by[name]}
-    took = pd.concat([drawn, pd.DataFrame({name: costs_of_record(run, results) for name, run in read.items()}).T])
-    costs = by_item(took, {name: [name, *item.runs] for name, item in items.items()})
+    job_costs = pd.concat(
+        [drawn, pd.DataFrame({name: read_record_costs(run, results) for name, run in read.items()}).T]
+    )
+    costs = sum_by_item(job_costs, {name: [name, *item.runs] for name, item in items.items()})
     asked = [resources.estimate_job([plan.runs[run] for run in item.runs]) for item in items.values()]
     places = ["GPU" if job.gpu else plural(job.threads, "core") for job in asked]
     return costs.assign(on=[*places, ", ".join(sorted(set(places)))])
 
 
-def of_runs(sources: Sources) -> pd.DataFrame:
+def tabulate_from_runs(sources: Sources) -> pd.DataFrame:
     """Return the same costs from the table of runs, without core minutes and the time spent on drawing."""
-    took = sources.runs.runs[["wall_seconds", "memory_mb"]].set_axis(["s", "max_rss"], axis=1).assign(cpu_time=0.0)
+    job_costs = sources.runs.runs[["wall_seconds", "memory_mb"]].set_axis(["s", "max_rss"], axis=1).assign(cpu_time=0.0)
     needs = {name: list(sources.runs_of(item).index) for name, item in sources.plan.default_items.items()}
-    took = took[took.index.isin(set().union(*needs.values()))]
-    return by_item(took, needs).drop(columns="core_minutes")
+    job_costs = job_costs[job_costs.index.isin(set().union(*needs.values()))]
+    return sum_by_item(job_costs, needs).drop(columns="core_minutes")
 
 
-def by_kind(sources: Sources) -> pd.DataFrame:
+def tabulate_by_kind(sources: Sources) -> pd.DataFrame:
     """Return the number of planned runs, their median time and their core-hours for each kind of training."""
-    took = sources.runs.runs["wall_seconds"]
-    took = took[took.index.isin(sources.plan.runs)]
-    seconds = took.groupby([kind_of_training(sources.plan.runs[name]) for name in took.index], sort=False)
+    job_costs = sources.runs.runs["wall_seconds"]
+    job_costs = job_costs[job_costs.index.isin(sources.plan.runs)]
+    seconds = job_costs.groupby([kind_of_training(sources.plan.runs[name]) for name in job_costs.index], sort=False)
     table = seconds.agg(["size", "median", "sum"]).assign(sum=seconds.sum() / 3600)
     return table.set_axis(["runs", "seconds of one (median)", "core-hours"], axis=1).rename_axis("what is trained")
 
@@ -76,26 +78,26 @@ def kind_of_training(run: Run) -> str:
     return NETWORKS[run.model.name].title if hasattr(run, "model") else "no network"
 
 
-def by_item(took: pd.DataFrame, needs: Mapping[str, Sequence[str]]) -> pd.DataFrame:
+def sum_by_item(job_costs: pd.DataFrame, needs: Mapping[str, Sequence[str]]) -> pd.DataFrame:
     """Return the costs of figures and tables, with the columns `HEADER`.
 
     `took` has the costs `TAKEN` of each job: training a run, or drawing a figure. `needs` lists the jobs of each figure
     or table; several may need the same job.
     """
     readers = pd.Series(list(itertools.chain(*needs.values()))).value_counts()
-    share = took.div(readers.reindex(took.index), axis=0)
+    share = job_costs.div(readers.reindex(job_costs.index), axis=0)
     rows = {}
     for name, parts in needs.items():
-        own = took.loc[parts]
+        alone = job_costs.loc[parts]
         part = share.loc[parts]
-        minutes = own["s"].sum(min_count=1) / 60  # NaN if no run has a recorded time
-        rows[name] = (minutes, part["s"].sum() / 60, part["cpu_time"].sum() / 60, own["max_rss"].max())
-    spent = took["s"].sum() / 60
-    rows["everything"] = (spent, spent, took["cpu_time"].sum() / 60, took["max_rss"].max())
+        minutes = alone["s"].sum(min_count=1) / 60  # NaN if no run has a recorded time
+        rows[name] = (minutes, part["s"].sum() / 60, part["cpu_time"].sum() / 60, alone["max_rss"].max())
+    spent = job_costs["s"].sum() / 60
+    rows["everything"] = (spent, spent, job_costs["cpu_time"].sum() / 60, job_costs["max_rss"].max())
     return pd.DataFrame.from_dict(rows, orient="index", columns=list(HEADER)).rename_axis("item")
 
 
-def costs_of_record(run: Run, results: Path) -> dict[str, float]:
+def read_record_costs(run: Run, results: Path) -> dict[str, float]:
     """Return the costs `TAKEN` of a run from its record, counting all its cores as busy throughout."""
     try:
         summary = read_summary(folder := folder_of(results, run))
@@ -106,7 +108,7 @@ def costs_of_record(run: Run, results: Path) -> dict[str, float]:
     return {"s": seconds, "cpu_time": seconds * cores, "max_rss": summary["peak_memory_mb"]}
 
 
-def benchmark(folder: Path, job: str) -> pd.Series:
+def read_benchmark(folder: Path, job: str) -> pd.Series:
     """Return the costs `TAKEN` of a drawing job from Snakemake's benchmark file."""
     path = folder / "benchmarks" / f"{job}.tsv"
     try:

@@ -47,7 +47,9 @@ def load_shipped() -> list[Record]:
 
 @functools.cache
 def measure_shipped_seeds() -> dict[tuple[str, int], float]:
-    return curve_distances.measure_seeds(to_frames(one for one in load_shipped() if one.run["model.name"] == POOLED))
+    return curve_distances.measure_seeds(
+        to_frames(record for record in load_shipped() if record.run["model.name"] == POOLED)
+    )
 
 
 def pair_points(history: pd.DataFrame, run: Run) -> pd.DataFrame:

@@ -92,7 +92,7 @@ def _render_changed(evidence: EvidenceTable) -> dict[Path, str]:
         gallery.MANUAL: gallery.render_gallery(scales[gallery.MANUAL_SCALE]),
     }
     context: dict[str, Any] = {"evidence": evidence, "scales": scales, "distances": pd.read_csv(io.StringIO(distances))}
-    context |= {"cost_by_kind": costs.by_kind, "rate_agreement": rate_agreement}
+    context |= {"cost_by_kind": costs.tabulate_by_kind, "rate_agreement": rate_agreement}
     context |= {"guess_ranks": guess_ranks, "list_with_histories": list_with_histories}
     for path in (paths.ROOT / "README.md", *sorted((paths.ROOT / "docs").glob("*.md"))):
         if _MARKER.search(text := _read_text(path)):

@@ -142,7 +142,9 @@ class EvidenceTable:
 
     def list_claims_in(self, item: str) -> list[str]:
         """Return the claims whose runs a table or figure shows, in any setup."""
-        return [name for name, findings in self.findings.items() if any(item in one.shown_in for one in findings)]
+        return [
+            name for name, findings in self.findings.items() if any(item in finding.shown_in for finding in findings)
+        ]
 
 
 @functools.cache
@@ -164,18 +166,18 @@ def list_scales(sources: Sources) -> list[Sources]:
 
     A scale with changed settings comes last, because nothing is known about how near it is.
     """
-    own = sources.plan
-    runtime = {key: value for key, value in own.runtime.items() if key != "compare"}
+    plan = sources.plan
+    runtime = {key: value for key, value in plan.runtime.items() if key != "compare"}
     scales = []
-    for name in dict.fromkeys([*(setup.scale for setup in _list_setups()), *scale_names(), own.scale.name]):
+    for name in dict.fromkeys([*(setup.scale for setup in _list_setups()), *scale_names(), plan.scale.name]):
         is_built = sources.found(name).is_dir()
-        if name == own.scale.name and not own.overrides:
+        if name == plan.scale.name and not plan.overrides:
             scales.append(sources if is_built or name not in SHIPPED_SCALES else replace(sources, figures=FIGURES))
-        elif is_built and name != own.scale.name:
+        elif is_built and name != plan.scale.name:
             scales.append(Sources(plan_scale(name, **runtime), sources.results, sources.figures))
         elif name in SHIPPED_SCALES:
             scales.append(Sources(plan_scale(name, **runtime), sources.results, FIGURES))
-    return [*scales, sources] if own.overrides else scales
+    return [*scales, sources] if plan.overrides else scales
 
 
 def gather_evidence(scales: list[Sources]) -> EvidenceTable:

@@ -14,7 +14,7 @@ from matplotlib.lines import Line2D
 from unlocked._utils import paths
 from unlocked.items import style
 from unlocked.items.output import Canvas
-from unlocked.papers.acid.items.methods import at_rate
+from unlocked.papers.acid.items.methods import choose_look_by_rate
 from unlocked.report.accuracies import Training
 from unlocked.report.sources import Sources
 
@@ -51,8 +51,8 @@ def list_training_points(trainings: Sequence[Training]) -> pd.DataFrame:
 def draw_overview(ring: pd.DataFrame, trainings: pd.DataFrame) -> Canvas:
     """Draw the results of `list_ring_points` and `list_training_points` side by side."""
     figure, (left, right) = style.new(1, 2, height=3.1)
-    style.draw_curves(ring, [(left, "test_accuracy", "epoch")], ["method", "rate"], at_rate)
-    style.percent(left)
+    style.draw_curves(ring, [(left, "test_accuracy", "epoch")], ["method", "rate"], choose_look_by_rate)
+    style.show_percent(left)
     _draw_trainings(right, trainings)
     keys = [Line2D([], [], color="0.35", label="published", **_PUBLISHED)]
     keys.append(Line2D([], [], color="0.35", label="restart from a small state", **_RESTART))
@@ -61,7 +61,7 @@ def draw_overview(ring: pd.DataFrame, trainings: pd.DataFrame) -> Canvas:
         handles = {handle.get_label(): handle for handle in (*ax.get_legend_handles_labels()[0], *more)}
         ax.legend(handles=list(handles.values()), loc="upper center", bbox_to_anchor=(0.5, -0.2))
     titles = ["A²CiD²: ring of 64, 8 pixels, 1/8 of the width", "forward gradients: the paper's own setting"]
-    style.panel((left, right), titles)
+    style.set_panel_titles((left, right), titles)
     return figure
 
 

@@ -35,7 +35,9 @@ def note_restarts(runs: pd.DataFrame) -> str:
     """Return a sentence for a caption on the runs that went on from a small state; empty without any."""
     restarts = runs["restarts"].dropna() if "restarts" in runs else pd.Series()
     named = "".join(f" The run {name} {text}." for name, text in restarts.iloc[:_NAMED].items())
-    return named + f" So did {len(restarts) - _NAMED} more, at other times." * (len(restarts) > _NAMED)
+    if len(restarts) > _NAMED:
+        named += f" So did {len(restarts) - _NAMED} more, at other times."
+    return named
 
 
 def write_placeholder(item: Item, sources: Sources) -> list[Path]:

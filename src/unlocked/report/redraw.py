@@ -51,20 +51,22 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
 def _draw_numbers(item: Item, sources: Sources, path: Path, figures: Path) -> list[Path]:
     """Build an item from its shipped CSV file."""
     stem = item.stem(Path(), sources.plan.scale.name)
-    refuse_others(item, sources)
-    context = builds.context(item, sources.plan, runs_without_histories(item, sources))
+    refuse_changed_runs(item, sources)
+    context = builds.make_context(item, sources.plan, runs_without_histories(item, sources))
     numbers = output.read_numbers(path)
     if item.paper == CLAIMS:
         numbers = _judge_completed(numbers, known_runs(item, sources), context)
-    made = from_files(item, replace(context, numbers=numbers), path)
-    return output.save(made, figures / stem, context)
+    drawn = draw_from_csv(item, replace(context, numbers=numbers), path)
+    return output.save(drawn, figures / stem, context)
 
 
 def _judge_completed(shipped: pd.DataFrame, records: list[Record], context: Context) -> pd.DataFrame:
     """Return the shipped verdicts, with new ones for the claims that lacked runs and now have records of all."""
-    known = {one.run_id for one in records}
+    with_history = {record.run_id for record in records}
     lacking = {*shipped.loc[shipped["verdict"] == claims.NOT_RUN, "id"]}
-    completed = {name: own for name, own in context.claims.items() if name in lacking and known.issuperset(own.runs)}
+    completed = {
+        name: claim for name, claim in context.claims.items() if name in lacking and with_history.issuperset(claim.runs)
+    }
     if not (completed and records):
         return shipped
     judged = verdict_items.judge_claims(replace(context, claims=completed, frames=to_frames(records)))
@@ -74,10 +76,10 @@ def _judge_completed(shipped: pd.DataFrame, records: list[Record], context: Cont
     return pd.concat(rows, ignore_index=True)
 
 
-def refuse_others(item: Item, sources: Sources) -> None:
+def refuse_changed_runs(item: Item, sources: Sources) -> None:
     """Raise `DataError` if the settings ask for other runs than those behind the item's shipped numbers."""
-    known = sources.shipped_table
-    shipped = {name for name, items in known["items"].items() if item.name in items} if len(known) else set()
+    table = sources.shipped_table
+    shipped = {name for name, items in table["items"].items() if item.name in items} if len(table) else set()
     if item.paper == CLAIMS and shipped and shipped <= {*item.runs} and not sources.plan.overrides:
         return  # claims that need more runs were shipped as not run
     if shipped != {*item.runs}:
@@ -97,16 +99,16 @@ def runs_without_histories(item: Item, sources: Sources) -> Frames:
     return Frames(sources.with_settings(sources.runs_of(item)), sources.runs.history.head(0))
 
 
-def from_files(item: Item, context: Context, path: Path) -> output.Figure | Table:
+def draw_from_csv(item: Item, context: Context, path: Path) -> output.Figure | Table:
     """Build an item from its CSV file.
 
     A table that cannot be computed from this file keeps the cells in its JSON file; a figure raises `DataError`.
     """
     assert context.numbers is not None
     function = pkgutil.resolve_name(item.config.build)
-    if output.draws_numbers(function):
-        made: output.Figure | Table = function(context)
-        return made
+    if output.can_draw_from_csv(function):
+        drawn: output.Figure | Table = function(context)
+        return drawn
     if item.config.kind == "table":
         about = json.loads(path.with_suffix(".json").read_text(encoding="utf-8"))
         return replace(Table.from_json(about["table"]), numbers=context.numbers)

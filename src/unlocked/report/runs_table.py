@@ -46,7 +46,7 @@ def digest(history: pd.DataFrame) -> str:
     return hashlib.sha256(kept.to_csv(index=False).encode()).hexdigest()[:16]
 
 
-def group(run: Run) -> str:
+def hash_without_seed(run: Run) -> str:
     """Return 8 hex digits that are the same for all runs that differ only in the seed."""
     return dataclasses.replace(run, seed=0).hash[:8]
 
@@ -73,10 +73,10 @@ def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
     frames = to_frames(records)
     frames = frames.assign(
         history=pd.Series({name: digest(rows) for name, rows in frames.history.groupby("run")}, dtype=object),
-        config=[one.run.hash[:16] for one in records],
-        group=[group(one.run) for one in records],
+        config=[record.run.hash[:16] for record in records],
+        group=[hash_without_seed(record.run) for record in records],
         format=migrations.FORMAT,
-        device=[one.device for one in records],
+        device=[record.device for record in records],
         items=[" ".join(plan.items_of(name)) for name in frames.runs.index],
         **{name: frames.column("hardware").str.get(name) for name in ("processor", "generation")},
         **{name: frames.column("versions").str.get(name) for name in ("python", "torch")},
@@ -86,11 +86,11 @@ def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
     return pd.DataFrame(columns).fillna({"data": "none"}).rename_axis("run").reset_index()
 
 
-def _is_repeatable(one: Record) -> bool:
+def _is_repeatable(record: Record) -> bool:
     """Return whether a machine like the last one gives a run's bits: all its legs were alike and exact."""
-    legs = one.summary["provenance"].get("legs", ())
+    legs = record.summary["provenance"].get("legs", ())
     machines = {((leg["hardware"] or {}).get("generation"), leg["device"], leg["threads"]) for leg in legs}
-    return len(machines) <= 1 and not one.restarts
+    return len(machines) <= 1 and not record.restarts
 
 
 def write(sources: Sources, path: Path, small: bool = False, all_scales: bool = False) -> Path:
@@ -134,7 +134,7 @@ def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool, all_
         raise DataError(f"{table} is no table of runs; it stays as it is, so give --out another name") from None
     records, problems = travel.pack_runs(folders, sources.plan.possible_runs, path, small)
     _save_table(_tabulate(records, sources.plan), earlier, sources.plan, table)
-    begun = sum(bool(one.unfinished) for one in records)
+    begun = sum(bool(record.unfinished) for record in records)
     say(f"{path} ({human_bytes(path.stat().st_size)}) has {plural(len(records), 'run')}, {begun} of them unfinished")
     if others := len(list_folders(sources.results)) - len(folders):
         say(f"not packed: {plural(others, 'run')} of other scales; to pack all, leave out --scale")
@@ -150,30 +150,32 @@ def _extend_table(sources: Sources, path: Path) -> None:
         raise _explain_no_runs(catalogue.table, sources.results, plan.scale.name)
     packs = shipped_files.list_packs(path)
     packed = [
-        one
+        record
         for pack in dict.fromkeys([*catalogue.list_packs(), *packs])
-        for one in archive.read_as_trained(pack, Path())
+        for record in archive.read_as_trained(pack, Path())
     ]
-    before = {one.run_id: one for one in sorted(packed, key=_measure_progress)}
+    before = {record.run_id: record for record in sorted(packed, key=_measure_progress)}
     here = {
-        name: one
-        for name, one in sources.on_disk.items()
-        if _measure_progress(one) >= _measure_progress(before.get(name, one))
+        name: record
+        for name, record in sources.on_disk.items()
+        if _measure_progress(record) >= _measure_progress(before.get(name, record))
         and not (name in catalogue.runs and name in catalogue.packed)
     }
-    here |= {one.run_id: one for one in sources.records}
+    here |= {record.run_id: record for record in sources.records}
     after = before | here
     ordered = [after[name] for name in dict.fromkeys([*plan.runs, *after]) if name in after]
     if len(packs) <= (0 if shipped_files.is_shipped(sources.figures, plan.scale) else 1):
         archive.pack(ordered, path.with_suffix(".zip"))
-    elif new := [one for one in ordered if not _is_same(one, before.get(one.run_id))]:  # git would keep every version
+    elif new := [
+        record for record in ordered if not _is_same(record, before.get(record.run_id))
+    ]:  # git would keep every version
         number = int(packs[-1].stem.partition("-")[2] or 1) + 1
         archive.pack(new, path.with_name(f"{path.stem}-{number:03}.zip"))
     _save_table(_tabulate([*here.values()], plan), _read_earlier(catalogue.list_tables(), plan), plan, path)
 
 
-def _measure_progress(one: Record) -> float:
-    return one.summary["counts"]["gradients"] if one.unfinished else math.inf
+def _measure_progress(record: Record) -> float:
+    return record.summary["counts"]["gradients"] if record.unfinished else math.inf
 
 
 def _read_earlier(tables: list[Path], plan: Plan) -> pd.DataFrame | None:
@@ -186,9 +188,9 @@ def _read_earlier(tables: list[Path], plan: Plan) -> pd.DataFrame | None:
     return rows if plan.overrides else rows.assign(items=[" ".join(plan.items_of(name)) for name in rows.index])
 
 
-def _is_same(one: Record, other: Record | None) -> bool:
+def _is_same(record: Record, other: Record | None) -> bool:
     return other is not None and all(
-        one.summary[key] == other.summary[key] for key in ("status", "metrics", "durations")
+        record.summary[key] == other.summary[key] for key in ("status", "metrics", "durations")
     )
 
 
@@ -206,12 +208,12 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     weights = filter(Path.is_file, [shipped_files.WEIGHTS / f"{plan.scale.name}.zip"])
     for pack in reversed([*sources.catalogue.list_packs(), *weights] if path == SHIPPED else [first]):
         outcomes = travel.restore_runs(pack, sources.results) | outcomes
-    made = [name for name, outcome in outcomes.items() if outcome in (travel.RESTORED, travel.CONTINUABLE)]
-    parts = [f"{plural(len(made), 'run')} of {first} restored in {sources.results}"]
+    restored = [name for name, outcome in outcomes.items() if outcome in (travel.RESTORED, travel.CONTINUABLE)]
+    parts = [f"{plural(len(restored), 'run')} of {first} restored in {sources.results}"]
     parts += [
         f"{count} {words}" for words, count in Counter(outcomes.values()).items() if words not in ("", travel.RESTORED)
     ]
-    if others := sum(name not in plan.possible_runs for name in made):
+    if others := sum(name not in plan.possible_runs for name in restored):
         parts.append(f"tables show {others} of them only with the --scale, --set and --runtime of their training")
     if travel.BUSY in outcomes.values():
         raise DataError(f"{'; '.join(parts)}: stop the training, and run the command again")
@@ -236,36 +238,40 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
     `records` are those of the runs. A record of release 0.1.0 is also found in a table of that release, where its run
     has another id.
     """
-    known = read_runs(_name_files(path)[0]).rename(index={one.folder.name: one.run_id for one in records})
-    finished = known[known["status"] != UNFINISHED]
-    reasons = {name: "unfinished there" if name in known.index else "not in the table" for name in runs["run"]}
+    stored = read_runs(_name_files(path)[0]).rename(index={record.folder.name: record.run_id for record in records})
+    finished = stored[stored["status"] != UNFINISHED]
+    reasons = {name: "unfinished there" if name in stored.index else "not in the table" for name in runs["run"]}
     reasons = {name: reason for name, reason in reasons.items() if name not in finished.index}
     reasons |= dict.fromkeys(runs.loc[runs["status"] == UNFINISHED, "run"], "unfinished here")
-    now = runs[~runs["run"].isin(reasons)].set_index("run")
-    if now.empty:
+    retrained = runs[~runs["run"].isin(reasons)].set_index("run")
+    if retrained.empty:
         raise DataError(
             f"{path}: none of the finished runs is in it; to train one: unlocked train --runs ID --results DIR"
         )
-    level = ERROR / (len(now) * len(METRICS))
-    found = {name: compare_run(row, finished, level) for name, row in now.iterrows()}
-    lines = [describe_machines("there", known.loc[now.index]), describe_machines("here", now)]
-    notes = {one.run_id: " (its record here is from other code than today's)" for one in records if _is_stale(one)}
-    lines += [f"{name}: {word}{more}{notes.get(name, '')}" for name, (word, more) in found.items()]
+    level = ERROR / (len(retrained) * len(METRICS))
+    outcomes = {name: compare_run(row, finished, level) for name, row in retrained.iterrows()}
+    lines = [describe_machines("there", stored.loc[retrained.index]), describe_machines("here", retrained)]
+    notes = {
+        record.run_id: " (its record here is from other code than today's)" for record in records if _is_stale(record)
+    }
+    lines += [f"{name}: {word}{more}{notes.get(name, '')}" for name, (word, more) in outcomes.items()]
     lines += [f"{name}: not compared, as it is {reason}" for name, reason in reasons.items()]
-    if absent := len(known.index.difference(runs["run"])):
+    if absent := len(stored.index.difference(runs["run"])):
         lines.append(f"not here: {plural(absent, 'run')} of the table")
-    lines += accuracy_changes(now, known.loc[now.index])
-    counts = Counter(word for word, _ in found.values())
+    lines += describe_accuracy_changes(retrained, stored.loc[retrained.index])
+    counts = Counter(word for word, _ in outcomes.values())
     each = ", ".join(f"{counts[word]} {word}" for word in ("same", "agrees", "differs", "undecided"))
     rest = f"; {len(reasons)} not compared" if reasons else ""
-    return "\n".join([*lines, f"{plural(len(now), 'run')} compared: {each}{rest}"])
+    return "\n".join([*lines, f"{plural(len(retrained), 'run')} compared: {each}{rest}"])
 
 
-def _is_stale(one: Record) -> bool:
-    return not isinstance(one.run, UnsupportedRun) and not integrity.has_same_code(one.summary["provenance"], one.run)
+def _is_stale(record: Record) -> bool:
+    return not isinstance(record.run, UnsupportedRun) and not integrity.has_same_code(
+        record.summary["provenance"], record.run
+    )
 
 
-def accuracy_changes(now: pd.DataFrame, then: pd.DataFrame) -> list[str]:
+def describe_accuracy_changes(now: pd.DataFrame, then: pd.DataFrame) -> list[str]:
     """Summarise the change of test accuracy over runs that completed twice with different histories.
 
     The mean reveals a shift that all runs share, which tests of single runs miss. Fewer than three runs give no lines.
@@ -297,31 +303,31 @@ def describe_machines(where: str, runs: pd.DataFrame) -> str:
     )
 
 
-def compare_run(row: pd.Series, known: pd.DataFrame, level: float) -> tuple[str, str]:
+def compare_run(row: pd.Series, stored: pd.DataFrame, level: float) -> tuple[str, str]:
     """Compare a run with the table; returns result and explanation. `level` is the significance level per metric."""
-    then = known.loc[row.name]
-    if row["history"] == then["history"]:
+    before = stored.loc[row.name]
+    if row["history"] == before["history"]:
         return "same", ""
-    shown = [key for key in METRICS if pd.notna(row[key]) or pd.notna(then[key])]
-    changes = ", ".join(f"{key} {then[key]:.6g} -> {row[key]:.6g}" for key in shown)
-    is_alike = all(str(row[key]) == str(then[key]) for key in (*MACHINE, "data_sha256"))
-    is_alike = is_alike and row.get("device", "cpu") == then.get("device", "cpu") == "cpu"
+    shown = [key for key in METRICS if pd.notna(row[key]) or pd.notna(before[key])]
+    changes = ", ".join(f"{key} {before[key]:.6g} -> {row[key]:.6g}" for key in shown)
+    is_alike = all(str(row[key]) == str(before[key]) for key in (*MACHINE, "data_sha256"))
+    is_alike = is_alike and row.get("device", "cpu") == before.get("device", "cpu") == "cpu"
     if pd.notna(row["generation"]) and is_alike:
         return "differs", f", though the machine and the versions are alike: {changes}"
-    if row["status"] == then["status"] == "diverged":
+    if row["status"] == before["status"] == "diverged":
         return "agrees", ", as both diverged"
-    if row["status"] != then["status"]:
-        return "differs", f", as it {then['status']} there and {row['status']} here: {changes}"
+    if row["status"] != before["status"]:
+        return "differs", f", as it {before['status']} there and {row['status']} here: {changes}"
     if not shown:
         return "undecided", ", as its history is not the same and the table has no final values of it"
-    seeds = known[(known["group"] == then["group"]) & (known["status"] == "completed")]
+    seeds = stored[(stored["group"] == before["group"]) & (stored["status"] == "completed")]
     if len(seeds) < FEWEST:
         return "undecided", f", with the spread of only {plural(len(seeds), 'seed')}: {changes}"
-    within = all(within_spread(row[key], seeds[key], level) for key in shown)
+    within = all(is_within_spread(row[key], seeds[key], level) for key in shown)
     return "agrees" if within else "differs", f", by the spread of {plural(len(seeds), 'seed')}: {changes}"
 
 
-def within_spread(value: float, seeds: pd.Series, level: float) -> bool:
+def is_within_spread(value: float, seeds: pd.Series, level: float) -> bool:
     """Check whether a value lies in the prediction interval for one more seed (Student's t).
 
     The result is False if fewer than three seeds have a value.

@@ -31,8 +31,9 @@ from unlocked.planning import shipped_files
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import flatten
-from unlocked.store import archive, migrations, record
+from unlocked.store import archive, migrations
 from unlocked.store.catalogue import Catalogue
+from unlocked.store.record import HISTORY, Record, load_latest, load_readable, load_unfinished, to_frames
 from unlocked.vision.data import DATASETS
 
 SHIPPED = "shipped with this version"
@@ -102,9 +103,9 @@ def read_runs(path: Path) -> pd.DataFrame:
     """Read a table of runs, indexed by run. Digests remain text, even if they look like numbers."""
     needed = ["run", *(name for name in COLUMNS if name not in LATER)]
     rows = [cells for _, cells in csv_reader.read_rows(path, "table of runs", needed, NUMBERS)]
-    there = [name for name in ("run", *COLUMNS) if name in needed or (rows and name in rows[0])]
-    kinds = {name: str for name in there if name not in (*NUMBERS, "modified")}
-    text = pd.DataFrame(rows, columns=there).to_csv(index=False)
+    present = [name for name in ("run", *COLUMNS) if name in needed or (rows and name in rows[0])]
+    kinds = {name: str for name in present if name not in (*NUMBERS, "modified")}
+    text = pd.DataFrame(rows, columns=present).to_csv(index=False)
     table = pd.read_csv(io.StringIO(text), dtype=kinds).set_index("run")
     missing = {"data_copies": None, "generation": None, "group": table["config"], "format": 1, "device": "cpu"}
     return migrations.upgrade_table(table, path, **missing)[list(COLUMNS)]
@@ -112,8 +113,8 @@ def read_runs(path: Path) -> pd.DataFrame:
 
 def origin(path: Path) -> str:
     """Return where a table of results comes from: `SHIPPED` if it is exactly as released, otherwise `EARLIER`."""
-    known = SUMS.read_text() if SUMS.is_file() else ""
-    return SHIPPED if hashlib.sha256(path.read_bytes()).hexdigest() in known else EARLIER
+    checksums = SUMS.read_text() if SUMS.is_file() else ""
+    return SHIPPED if hashlib.sha256(path.read_bytes()).hexdigest() in checksums else EARLIER
 
 
 def read_stored_runs(path: Path) -> pd.DataFrame:
@@ -134,7 +135,7 @@ def read_stored_runs(path: Path) -> pd.DataFrame:
     )
 
 
-def summary_of(name: str, row: dict[str, Any]) -> dict[str, Any]:
+def summarise_row(name: str, row: dict[str, Any]) -> dict[str, Any]:
     """Return the parts of a record's summary that a row of the table of runs has."""
     metrics = {key: row[key] for key in METRICS if pd.notna(row[key])}
     commit = row["commit"] if pd.notna(row["commit"]) else None
@@ -168,73 +169,77 @@ class Sources:
 
         A newer one among the results comes first: calls that train single cells leave the shipped files alone.
         """
-        own = self.results / shipped_files.OWN
-        is_beside_shipped = self.figures == own and shipped_files.is_shipped(FIGURES, self.plan.scale)
+        local = self.results / shipped_files.OWN
+        is_beside_shipped = self.figures == local and shipped_files.is_shipped(FIGURES, self.plan.scale)
         usual = shipped_files.find_file(paths.writable_path(FIGURES) if is_beside_shipped else self.figures, path)
-        is_newer = (own / path).is_file() and (
-            not usual.exists() or (own / path).stat().st_mtime >= usual.stat().st_mtime
+        is_newer = (local / path).is_file() and (
+            not usual.exists() or (local / path).stat().st_mtime >= usual.stat().st_mtime
         )
-        return own / path if is_newer else usual
+        return local / path if is_newer else usual
 
     @cached_property
-    def records(self) -> list[record.Record]:  # finished runs that are not stale, in the order of the plan
+    def records(self) -> list[Record]:  # finished runs that are not stale, in the order of the plan
         return self._load_recorded(self.plan.runs)
 
-    def _load_recorded(self, names: Collection[str]) -> list[record.Record]:
+    def _load_recorded(self, names: Collection[str]) -> list[Record]:
         shown = [*filter(self.catalogue.shows_record, names)]
         if stale := self.catalogue.recorded.intersection(names).difference(shown, self.catalogue.unfinished):
             advice = "train again, or add reuse=same_config for those of other code"
             say(f"left out, as damaged or from other code or images: {plural(len(stale), 'record')}; {advice}")
-        return list(record.load_readable(map(self.catalogue.folder, shown)))
+        return list(load_readable(map(self.catalogue.folder, shown)))
 
     @cached_property
-    def on_disk(self) -> dict[str, record.Record]:
+    def on_disk(self) -> dict[str, Record]:
         """The latest state of each of the scale's runs in the results, also of stale and unplanned ones."""
-        return record.load_latest(self.results, self.plan.scale.name, self.plan.possible_runs, self.records)
+        return load_latest(self.results, self.plan.scale.name, self.plan.possible_runs, self.records)
 
     def _drop_superseded(self, names: Iterable[str]) -> list[str]:
         return [name for name in names if not self.catalogue.is_superseded(name)]
 
-    def load_unfinished(self, names: Iterable[str]) -> list[record.Record]:
+    def load_unfinished(self, names: Iterable[str]) -> list[Record]:
         """Return those of the runs that are unfinished, with their histories so far.
 
         A packed one has a folder for each state, so that its W&B run never passes for that of another.
         """
-        found = []
+        records = []
         for name in filter(self.catalogue.unfinished.__contains__, names):
             run = self.plan.possible_runs[name]
             entry = self.catalogue.look_up(name)
             if (saved := self.catalogue.find_checkpoint(name)) and saved.path == entry.place:
-                found.append(record.load_unfinished(saved, run))
-            elif packed := [one for one in self._read_packs({name: run}) if one.unfinished]:
-                furthest = max(packed, key=lambda one: one.summary["counts"]["gradients"])
-                found.append(
+                records.append(load_unfinished(saved, run))
+            elif packed := [record for record in self._read_packs({name: run}) if record.unfinished]:
+                furthest = max(packed, key=lambda record: record.summary["counts"]["gradients"])
+                records.append(
                     replace(furthest, folder=self.results / run.scale / UNFINISHED / f"{name}-{entry.gradients}")
                 )
-        return found
+        return records
 
-    def _read_packs(self, wanted: Mapping[str, Run]) -> list[record.Record]:
-        return [one for path in self.catalogue.list_packs() for one in archive.read_records(path, self.results, wanted)]
+    def _read_packs(self, wanted: Mapping[str, Run]) -> list[Record]:
+        return [
+            record
+            for path in self.catalogue.list_packs()
+            for record in archive.read_records(path, self.results, wanted)
+        ]
 
-    def _load_packed(self, wanted: Mapping[str, Run]) -> dict[str, record.Record]:
+    def _load_packed(self, wanted: Mapping[str, Run]) -> dict[str, Record]:
         """Return those of the runs that were packed as finished ones."""
         wanted = {name: wanted[name] for name in self._drop_superseded(wanted)}
-        return {one.run_id: one for one in self._read_packs(wanted) if not one.unfinished}
+        return {record.run_id: record for record in self._read_packs(wanted) if not record.unfinished}
 
     @cached_property
     def frames(self) -> Frames:
-        return record.to_frames(self.records)
+        return to_frames(self.records)
 
     @cached_property
     def runs(self) -> Frames:
         """All runs with known results. Those that are only in the table of runs have no history."""
-        own = self.frames.runs
-        wanted = [self.plan.items_of(name) for name in own.index]
-        own = own.assign(items=pd.Series(wanted, own.index, dtype=object), origin="")
-        more = self.shipped_table
-        more = more[~more.index.isin(own.index)]
-        both = [frame for frame in (own, more) if len(frame)]
-        return Frames(pd.concat(both) if both else own, self.frames.history)
+        recorded = self.frames.runs
+        wanted = [self.plan.items_of(name) for name in recorded.index]
+        recorded = recorded.assign(items=pd.Series(wanted, recorded.index, dtype=object), origin="")
+        packed = self.shipped_table
+        packed = packed[~packed.index.isin(recorded.index)]
+        both = [frame for frame in (recorded, packed) if len(frame)]
+        return Frames(pd.concat(both) if both else recorded, self.frames.history)
 
     @cached_property
     def shipped_table(self) -> pd.DataFrame:
@@ -248,23 +253,25 @@ class Sources:
     def runs_of(self, item: Item) -> pd.DataFrame:
         """Return an item's runs, recorded here or in the table of runs; without any, those that the table gives it."""
         runs = self.runs.runs
-        own = runs[runs.index.isin(item.runs)]
-        return own if len(own) else runs[runs["items"].map(lambda names: item.name in names).astype(bool)]
+        planned = runs[runs.index.isin(item.runs)]
+        return planned if len(planned) else runs[runs["items"].map(lambda names: item.name in names).astype(bool)]
 
-    def load_records(self, names: Sequence[str]) -> list[record.Record]:
+    def load_records(self, names: Sequence[str]) -> list[Record]:
         """Return those of the runs, in their order, that are recorded here or were shipped with their histories."""
-        found = {one.run_id: one for one in self._load_recorded(names)}
-        missing = {name: self.plan.possible_runs[name] for name in names if name not in found}
-        found |= self._load_packed(missing)
-        return [found[name] for name in names if name in found]
+        by_id = {record.run_id: record for record in self._load_recorded(names)}
+        missing = {name: self.plan.possible_runs[name] for name in names if name not in by_id}
+        by_id |= self._load_packed(missing)
+        return [by_id[name] for name in names if name in by_id]
 
     def gather(
         self, names: Sequence[str], only_histories: bool = True, with_unfinished: bool = False
     ) -> tuple[Frames, pd.Series]:
         """Return what is known of some runs, and those that were left out of it by `find_other_copies`."""
         records = self.load_records(names)
-        begun = [one for one in self.load_unfinished(names if with_unfinished else ()) if one.history["step"].any()]
-        frames = record.to_frames([*records, *begun])
+        begun = [
+            record for record in self.load_unfinished(names if with_unfinished else ()) if record.history["step"].any()
+        ]
+        frames = to_frames([*records, *begun])
         if not only_histories and (rest := [name for name in names if name not in frames.runs.index]):
             rows = self.with_settings(self.shipped_table.filter(rest, axis="index"))
             runs = pd.concat([part for part in (frames.runs, rows) if len(part)] or [frames.runs])
@@ -272,19 +279,21 @@ class Sources:
         if (mixed := name_copies(frames.runs)).empty:
             return frames, mixed
         groups = pd.Series({name: self.plan.possible_runs[name].group for name in mixed.index})
-        groups.update(pd.Series({one.run_id: one.run_id for one in begun}, dtype=groups.dtype))  # they are in no mean
-        others = find_other_copies(frames.runs, groups, {one.run_id for one in records if one.folder.is_dir()})
+        groups.update(
+            pd.Series({record.run_id: record.run_id for record in begun}, dtype=groups.dtype)
+        )  # they are in no mean
+        others = find_other_copies(frames.runs, groups, {record.run_id for record in records if record.folder.is_dir()})
         return frames.where(~frames.runs.index.isin(others.index)), others
 
     def with_settings(self, rows: pd.DataFrame) -> pd.DataFrame:
         """Return rows of the table of runs with the settings of their runs."""
-        known = self.settings_of(rows.index)
-        return rows.join(known[[name for name in known if name not in rows]])
+        settings = self.settings_of(rows.index)
+        return rows.join(settings[[name for name in settings if name not in rows]])
 
     def settings_of(self, names: Iterable[str]) -> pd.DataFrame:
         """Return the settings of runs, as far as they are planned: a row per run, a column per dotted name."""
-        known = {name: flatten(run.identity()) for name in names if (run := self.plan.possible_runs.get(name))}
-        return pd.DataFrame.from_dict(known, orient="index")
+        by_run = {name: flatten(run.identity()) for name in names if (run := self.plan.possible_runs.get(name))}
+        return pd.DataFrame.from_dict(by_run, orient="index")
 
     def items(self, paper: str) -> list[Item]:
         """Return the items of a paper, or those of `claims`, in the order of their settings file."""
@@ -300,39 +309,39 @@ class Sources:
         return self.table_of_runs.with_suffix(".zip")
 
     @cached_property
-    def finished(self) -> list[record.Record]:
+    def finished(self) -> list[Record]:
         """The plan's finished runs with their histories, from records here or else from shipped ones."""
         return [*self.records, *self._load_packed(self.planned_but(self.records)).values()]
 
     @cached_property
-    def retrained(self) -> dict[str, record.Record]:
+    def retrained(self) -> dict[str, Record]:
         """Second trainings of runs that were shipped without their histories, by id.
 
         Another processor rounded them differently, so they supply curves but count in no table, figure or verdict.
         """
         path = self.found(f"retrained/{self.plan.scale.name}.zip")
         lacking = self.planned_but([*self.finished, *self.on_disk.values()])
-        return {one.run_id: one for one in archive.read_records(path, self.results, lacking)}
+        return {record.run_id: record for record in archive.read_records(path, self.results, lacking)}
 
     @cached_property
-    def mirrored(self) -> dict[str, record.Record]:
+    def mirrored(self) -> dict[str, Record]:
         """All runs that W&B shows, by id: all in the results, packed and retrained ones, the rest of the table of runs.
 
         The last have an empty history, and a summary with only status, final values and commit.
         """
         packed = self._load_packed(self.planned_but(self.on_disk.values()))
-        unfinished = {one.run_id: one for one in self.load_unfinished(self.plan.runs)}
-        known = self.retrained | self.on_disk | packed | unfinished
-        rest = self.planned_but(known.values())
-        empty = pd.DataFrame(columns=list(record.HISTORY))
+        unfinished = {record.run_id: record for record in self.load_unfinished(self.plan.runs)}
+        with_history = self.retrained | self.on_disk | packed | unfinished
+        rest = self.planned_but(with_history.values())
+        empty = pd.DataFrame(columns=list(HISTORY))
         for name, row in self.shipped_table.filter(rest, axis="index").to_dict("index").items():
-            known[name] = record.Record(self.catalogue.folder(name), rest[name], empty, summary_of(name, row))
-        return {name: known[name] for name in (*self.plan.runs, *known) if name in known}
+            with_history[name] = Record(self.catalogue.folder(name), rest[name], empty, summarise_row(name, row))
+        return {name: with_history[name] for name in (*self.plan.runs, *with_history) if name in with_history}
 
-    def planned_but(self, records: Iterable[record.Record]) -> dict[str, Run]:
+    def planned_but(self, records: Iterable[Record]) -> dict[str, Run]:
         """Return the planned runs other than those of `records`, by id."""
-        known = {one.run_id for one in records}
-        return {name: run for name, run in self.plan.runs.items() if name not in known}
+        excluded = {record.run_id for record in records}
+        return {name: run for name, run in self.plan.runs.items() if name not in excluded}
 
     @property
     def verdicts(self) -> Path:
@@ -383,7 +392,7 @@ class Sources:
         return shlex.join(words)
 
 
-def show(item: Item, sources: Sources) -> dict[str, Any]:
+def describe_item(item: Item, sources: Sources) -> dict[str, Any]:
     """Return an item's texts and command, and its picture or table. Both are None if it has not been built."""
     built = sources.read_built(item)
     planned = {"title": item.title, "caption": sources.plan.caption(item), "picture": None, "table": None}

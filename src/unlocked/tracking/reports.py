@@ -25,7 +25,7 @@ from unlocked.planning.plan import Item
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.report import overview
 from unlocked.report.evidence import gather_evidence, list_scales
-from unlocked.report.sources import Sources, show
+from unlocked.report.sources import Sources, describe_item
 from unlocked.report.templates import render_passage
 from unlocked.store.record import Record
 from unlocked.tracking import logger, summary_run, sync
@@ -52,42 +52,45 @@ def destination(sources: Sources) -> dict[str, str]:
 
     The entity is an empty string if neither names one.
     """
-    own = sources.plan.runtime
+    runtime = sources.plan.runtime
     return {
-        key: name or "" for key, name in logger.destination(own.get("wandb_project"), own.get("wandb_entity")).items()
+        key: name or ""
+        for key, name in logger.destination(runtime.get("wandb_project"), runtime.get("wandb_entity")).items()
     }
 
 
-def grouping(item: Item, sources: Sources) -> tuple[list[str], int]:
+def find_varied_settings(item: Item, sources: Sources) -> tuple[list[str], int]:
     """Return the settings, except the seed, in which an item's runs differ, and how many groups of runs they define."""
     rows = sources.settings_of(item.runs).astype(str)
     rows = rows.drop(columns="seed").loc[:, lambda all_: all_.nunique() > 1]
     return list(rows), max(1, len(rows.drop_duplicates()))
 
 
-def runs_of(item: Item, sources: Sources, *, diverged: bool = False) -> list[Record]:
+def list_shown_runs(item: Item, sources: Sources, *, diverged: bool = False) -> list[Record]:
     """Return the runs that an item's panels show, or those that they leave out because they `diverged`."""
-    known = (sources.mirrored[name] for name in item.runs if name in sources.mirrored)
-    return [one for one in known if one.diverged == diverged and not one.unfinished]
+    mirrored = (sources.mirrored[name] for name in item.runs if name in sources.mirrored)
+    return [record for record in mirrored if record.diverged == diverged and not record.unfinished]
 
 
-def logged(runs: Iterable[Record]) -> set[str]:
+def list_logged_metrics(runs: Iterable[Record]) -> set[str]:
     """Return the W&B names of the metrics in the histories of some runs."""
-    pairs = {pair for one in runs for pair in zip(one.history["metric"].tolist(), one.history["index"], strict=True)}
+    pairs = {
+        pair for record in runs for pair in zip(record.history["metric"].tolist(), record.history["index"], strict=True)
+    }
     return {metric if index < 0 else f"{metric}/{index}" for metric, index in pairs}
 
 
-def panels(item: Item, sources: Sources, groups: int) -> list[Any]:
+def make_panels(item: Item, sources: Sources, groups: int) -> list[Any]:
     """Return one panel for each metric of an item, with mean and range over seeds for every group of runs.
 
     Panels that would be empty are left out. If no run or curve is missing, such a metric raises `SettingError`.
     """
-    runs = runs_of(item, sources)
-    over_time = logged(runs)
-    final = over_time.union(*(one.summary["metrics"] for one in runs))
-    complete = not item.left_out and sum(not one.history.empty for one in runs) == len(item.runs)
+    runs = list_shown_runs(item, sources)
+    over_time = list_logged_metrics(runs)
+    final = over_time.union(*(record.summary["metrics"] for record in runs))
+    complete = not item.left_out and sum(not record.history.empty for record in runs) == len(item.runs)
     drawn: list[Any] = []
-    for kind, metric in ((kind, metric) for kind, own in item.config.panels.items() for metric in own):
+    for kind, metric in ((kind, metric) for kind, metrics in item.config.panels.items() for metric in metrics):
         if metric in (final if kind == "final" else over_time):
             drawn.append(panel(kind, metric, len(drawn), groups))
         elif complete:
@@ -109,88 +112,95 @@ def panel(kind: str, metric: str, place: int, groups: int) -> Any:
     return reports.LinePlot(title=title, x=x, y=[metric], title_x=x.replace("_", " "), **common, **logs)
 
 
-def tagged(*tags: str) -> str:
+def filter_by_tags(*tags: str) -> str:
     """Return a filter for runs that have all of these tags."""
     return " and ".join(f"Tags() in ['{logger.fit_tag(tag)}']" for tag in tags)
 
 
-def pictures(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
+def make_picture_grid(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
     """Return a panel with figures, which are images of the scale's summary run."""
     reports = library()
-    own = tagged("summary", f"scale:{sources.plan.scale.name}")
+    filters = filter_by_tags("summary", f"scale:{sources.plan.scale.name}")
     layout = reports.Layout(x=0, y=0, w=24, h=12)
     return reports.PanelGrid(
-        runsets=[reports.Runset(**to, name="summary", filters=own)],
+        runsets=[reports.Runset(**to, name="summary", filters=filters)],
         panels=[reports.MediaBrowser(media_keys=names, num_columns=1, layout=layout)],
     )
 
 
-def curves(item: Item, sources: Sources, to: dict[str, str]) -> Any:
+def make_curve_grid(item: Item, sources: Sources, to: dict[str, str]) -> Any:
     """Return the panels of an item, which plot the runs that have the tags of this item and of the scale."""
     reports = library()
-    (keys, groups) = grouping(item, sources)
+    (keys, groups) = find_varied_settings(item, sources)
     runs = reports.Runset(
         **to,
         name=item.name,
-        filters=tagged(f"item:{item.name}", f"scale:{sources.plan.scale.name}")
+        filters=filter_by_tags(f"item:{item.name}", f"scale:{sources.plan.scale.name}")
         + f" and {_FINISHED} and {NOT_DIVERGED}",
         order=[reports.OrderBy("Name", ascending=True)],
         groupby=[f"config.{key}" for key in keys],
     )
-    return reports.PanelGrid(runsets=[runs], panels=panels(item, sources, groups))
+    return reports.PanelGrid(runsets=[runs], panels=make_panels(item, sources, groups))
 
 
 def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     """Return a line and panels with the curves of an item's unfinished runs, one by one; nothing without any."""
-    runs = [one for one in map(sources.mirrored.get, item.runs) if one and one.unfinished]
+    runs = [record for record in map(sources.mirrored.get, item.runs) if record and record.unfinished]
     if not runs:
         return []
     reports = library()
-    filters = f"{tagged(f'scale:{sources.plan.scale.name}')} and Metric('Name') in {[one.run_id for one in runs]}"
-    known = logged(runs)
-    is_early = "test_accuracy" not in known  # any metric may still come
-    plotted = {metric: None for own in item.config.panels.values() for metric in own if is_early or metric in known}
-    plotted |= dict.fromkeys(known & {"recent_loss"})  # the only curve within the first epoch
+    of_scale = filter_by_tags(f"scale:{sources.plan.scale.name}")
+    filters = f"{of_scale} and Metric('Name') in {[record.run_id for record in runs]}"
+    logged = list_logged_metrics(runs)
+    is_early = "test_accuracy" not in logged  # any metric may still come
+    plotted = {
+        metric: None for metrics in item.config.panels.values() for metric in metrics if is_early or metric in logged
+    }
+    plotted |= dict.fromkeys(logged & {"recent_loss"})  # the only curve within the first epoch
     drawn = [panel("over_epochs", metric, place, len(runs)) for place, metric in enumerate(plotted)]
     return [
-        reports.P(f"Unfinished: {'; '.join(f'{one.run_id}, {one.unfinished}' for one in runs)}."),
+        reports.P(f"Unfinished: {'; '.join(f'{record.run_id}, {record.unfinished}' for record in runs)}."),
         reports.PanelGrid(runsets=[reports.Runset(**to, name=UNFINISHED, filters=filters)], panels=drawn),
     ]
 
 
-def caveats(item: Item, sources: Sources) -> list[str]:
+def list_caveats(item: Item, sources: Sources) -> list[str]:
     """Return sentences on the runs that an item's panels leave out, or show differently from its figure or table."""
-    marks = Counter(sync.mark(one, sources) for one in runs_of(item, sources))
-    said = [
+    marks = Counter(sync.mark(record, sources) for record in list_shown_runs(item, sources))
+    sentences = [
         f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
         for mark, note in sync.NOTES.items()
         if marks[mark]
     ]
-    if lost := len(runs_of(item, sources, diverged=True)):
-        said.append(f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status.")
+    if lost := len(list_shown_runs(item, sources, diverged=True)):
+        sentences.append(
+            f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status."
+        )
     if note := note_copies(sources.with_settings(sources.runs_of(item))):
-        said.append(f"{note.strip()} Unlike our tables and figures, W&B's means over seeds do not keep them apart.")
-    return said
+        sentences.append(
+            f"{note.strip()} Unlike our tables and figures, W&B's means over seeds do not keep them apart."
+        )
+    return sentences
 
 
-def section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
+def make_section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     """Return an item's section: title, picture or table, caption, curves, and the command that rebuilds it."""
     reports = library()
-    shown = show(item, sources)
+    shown = describe_item(item, sources)
     if not shown["built"]:
         seen = reports.MarkdownBlock(text="*Not built.*")
     elif shown["table"]:
         seen = reports.MarkdownBlock(text=shown["table"].markdown())
     else:
-        seen = pictures([item.name], sources, to)
+        seen = make_picture_grid([item.name], sources, to)
     blocks = [reports.H2(shown["title"]), seen, reports.P(shown["caption"])]
-    if runs_of(item, sources) and (grid := curves(item, sources, to)).panels:
-        blocks += [grid, *map(reports.P, caveats(item, sources))]
+    if list_shown_runs(item, sources) and (grid := make_curve_grid(item, sources, to)).panels:
+        blocks += [grid, *map(reports.P, list_caveats(item, sources))]
     blocks += _show_unfinished(item, sources, to)
     return [*blocks, reports.MarkdownBlock(text=f"Train what is missing, and draw: `{shown['command']}`")]
 
 
-def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
+def define_reports(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
     """Return the reports, keyed by paper. Without a destination, this needs no server."""
     reports = library()
     scale = sources.plan.scale
@@ -200,10 +210,10 @@ def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any
         blocks = [
             reports.H1("Claims"),
             reports.MarkdownBlock(text=render_passage("wandb_opening", key, evidence=evidence)),
-            pictures([overview.PICTURE.stem], sources, to),
+            make_picture_grid([overview.PICTURE.stem], sources, to),
             reports.TableOfContents(),
             reports.H1("Tables and figures"),
-            *(block for item in sources.items(key) for block in section(item, sources, to)),
+            *(block for item in sources.items(key) for block in make_section(item, sources, to)),
             reports.H1("Claims in detail"),
             reports.MarkdownBlock(text=render_passage("wandb_details", key, evidence=evidence)),
         ]
@@ -213,7 +223,7 @@ def definitions(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any
     return by_paper
 
 
-def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[str], to: dict[str, str]) -> Any:
+def make_saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[str], to: dict[str, str]) -> Any:
     """Return a saved view with the panels `drawn`, of the runs that have curves, are completed and pass `filters`.
 
     Runs are grouped `by` these columns. W&B finds the view again by its `key`.
@@ -231,28 +241,30 @@ def saved_view(key: str, title: str, drawn: list[Any], filters: str, by: list[st
     return view
 
 
-def first_screen(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
+def make_overview_view(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
     """Return a saved view of the scale's runs: the metrics that most figures use, with mean and range over seeds."""
     scale = sources.plan.scale.name
     items = sources.plan.items.values()
-    plotted = Counter(metric for item in items for own in item.config.panels.values() for metric in own)
+    plotted = Counter(metric for item in items for metrics in item.config.panels.values() for metric in metrics)
     drawn = [panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))]
-    return saved_view(scale, f"Runs, {scale} scale", drawn, tagged(f"scale:{scale}"), ["JobType", "Group"], to)
+    return make_saved_view(
+        scale, f"Runs, {scale} scale", drawn, filter_by_tags(f"scale:{scale}"), ["JobType", "Group"], to
+    )
 
 
-def views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
+def list_views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
     """Yield the saved views that have curves: one for each item with the setting `view`, then that of all runs."""
     scale = sources.plan.scale.name
     for item in (item for paper in PAPERS for item in sources.items(paper) if item.config.view):
-        known = logged(runs_of(item, sources))
-        if metrics := [metric for metric in item.config.view if metric in known]:
-            _, groups = grouping(item, sources)
+        logged = list_logged_metrics(list_shown_runs(item, sources))
+        if metrics := [metric for metric in item.config.view if metric in logged]:
+            _, groups = find_varied_settings(item, sources)
             drawn = [panel("over_epochs", metric, place, groups) for place, metric in enumerate(metrics)]
-            own = tagged(f"item:{item.name}", f"scale:{scale}")
+            filters = filter_by_tags(f"item:{item.name}", f"scale:{scale}")
             title = f"{PAPERS[item.paper].short}, {scale} scale: {item.config.title}"
-            yield saved_view(scale + item.name, title, drawn, own, ["Group"], to)
+            yield make_saved_view(scale + item.name, title, drawn, filters, ["Group"], to)
     if has_curves(sources):
-        yield first_screen(sources, to)
+        yield make_overview_view(sources, to)
 
 
 def has_curves(sources: Sources) -> bool:
@@ -264,25 +276,25 @@ def write(sources: Sources) -> list[Path]:
     if not has_curves(sources):
         say(f"{sources.plan.scale.name}: there are no runs with their histories, so the reports have no curves")
     paths = []
-    for paper, definition in definitions(sources).items():
+    for paper, definition in define_reports(sources).items():
         path = sources.results / sources.plan.scale.name / f"wandb_report_{paper}.json"
         text = definition._to_model().model_dump_json(by_alias=True, exclude_none=True, indent=1)  # like `save`
         paths.append(write_text(path, f"{text}\n"))
     return paths
 
 
-def listing(sources: Sources, to: dict[str, str]) -> str:
+def describe_upload(sources: Sources, to: dict[str, str]) -> str:
     """Return a text that lists what an upload would send, and where to. Without a key, that is all runs."""
     there = {}
     if logger.has_key() and logger.is_reachable():
         to = _name_entity(to)
         there = sync.fetch_runs(sources, to)
     runs = sync.list_pending(sources, there).values()
-    made = definitions(sources)
+    defined = define_reports(sources)
     where = f"{to['entity'] or '(the default entity of the key)'}/{to['project']}"
-    lines = [f"to {where}: {plural(len(runs), 'run')}, {plural(len(made), 'report')}"]
-    lines += [f"  run {one.run_id}" for one in runs]
-    return "\n".join([*lines, *(f"  report {definition.title!r}" for definition in made.values())])
+    lines = [f"to {where}: {plural(len(runs), 'run')}, {plural(len(defined), 'report')}"]
+    lines += [f"  run {record.run_id}" for record in runs]
+    return "\n".join([*lines, *(f"  report {definition.title!r}" for definition in defined.values())])
 
 
 def _name_entity(to: dict[str, str]) -> dict[str, str]:
@@ -308,9 +320,9 @@ def upload(sources: Sources) -> list[str]:
     to = _name_entity(destination(sources))
     sync.upload(sources, to)
     summary_run.send(sources, to)
-    reports = [in_place(definition, to).save() for definition in definitions(sources, to).values()]
-    saved = [*(renewed(view).save() for view in views(sources, to)), *reports]
-    return [_address(one.url, to, wandb.setup().settings.app_url) for one in saved]
+    reports = [in_place(definition, to).save() for definition in define_reports(sources, to).values()]
+    saved = [*(reuse_view_id(view).save() for view in list_views(sources, to)), *reports]
+    return [_address(page.url, to, wandb.setup().settings.app_url) for page in saved]
 
 
 def _address(url: str, to: dict[str, str], pages: str) -> str:
@@ -318,19 +330,20 @@ def _address(url: str, to: dict[str, str], pages: str) -> str:
     project = f"/{to['entity']}/{to['project']}"
     parts = urlsplit(url)
     below = parts.path.removeprefix(urlsplit(pages).path.rstrip("/") + project).removeprefix(project)
-    return pages.rstrip("/") + quote(project + below, safe="/=,") + f"?{parts.query}" * bool(parts.query)
+    query = f"?{parts.query}" if parts.query else ""
+    return pages.rstrip("/") + quote(project + below, safe="/=,") + query
 
 
 def in_place(definition: Any, to: dict[str, str]) -> Any:
     """Give a report the id of the project's report with the same title, if there is one, so that saving replaces it."""
     import wandb
 
-    for known in wandb.Api().reports(f"{to['entity']}/{to['project']}"):  # the summary run has created the project
-        definition.id = known.id if known.display_name == definition.title else definition.id
+    for existing in wandb.Api().reports(f"{to['entity']}/{to['project']}"):  # the summary run has created the project
+        definition.id = existing.id if existing.display_name == definition.title else definition.id
     return definition
 
 
-def renewed(view: Any) -> Any:
+def reuse_view_id(view: Any) -> Any:
     """Give a view the id of the project's view with the same name, if there is one, so that saving replaces it."""
     from wandb_workspaces.workspaces.internal import View
 

@@ -11,7 +11,7 @@ from unlocked._utils import paths
 from unlocked.analysis import claims
 from unlocked.planning import shipped_files
 from unlocked.report import overview
-from unlocked.report.sources import METRICS, Sources, show
+from unlocked.report.sources import METRICS, Sources, describe_item
 from unlocked.tracking import sync
 from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag, list_ids
 
@@ -47,7 +47,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
             x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN
         ),
     )
-    shown = [show(item, sources) for item in sources.plan.items.values()]
+    shown = [describe_item(item, sources) for item in sources.plan.items.values()]
     logged = {own["name"]: media(own) for own in shown if own["built"]} | {"runs": runs(sources)}
     logged[overview.PICTURE.stem] = wandb.Image(str(paths.current_path(overview.PICTURE)), caption=overview.CAPTION)
     run.log(logged)

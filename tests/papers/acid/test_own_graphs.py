@@ -50,7 +50,7 @@ def test_methods_side_by_side_are_those_on_the_ring_unless_they_name_a_graph() -
     frames = context().frames
     rows = {
         label: frames.select(**case).runs["test_accuracy"].tolist()
-        for label, case in comparisons.compared(frames).items()
+        for label, case in comparisons.list_compared_methods(frames).items()
     }
     assert rows == {
         "all-reduce": [0.0],
@@ -61,5 +61,5 @@ def test_methods_side_by_side_are_those_on_the_ring_unless_they_name_a_graph() -
         "async. baseline, wheel": [0.3],
         "A²CiD², wheel": [0.6],
     }
-    looks = [comparisons.look_of(label) for label in rows]
+    looks = [comparisons.choose_look(label) for label in rows]
     assert len({(str(look["color"]), str(look.get("linestyle", "-"))) for look in looks}) == len(rows)

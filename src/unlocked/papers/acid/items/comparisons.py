@@ -17,17 +17,17 @@ from unlocked.gossip.topology import GRAPHS
 from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.items.measures import consensus, over_training
+from unlocked.items.measures import consensus, mean_over_training
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.papers.acid.items.methods import (
     COLORS,
     NAMES,
     PARTITION_NAMES,
-    at_rate,
-    below,
+    choose_look_by_rate,
     color_of_size,
-    named,
-    reference,
+    has_lower_learning_rate,
+    look_up_reference,
+    name_method,
     shades,
 )
 from unlocked.vision import networks
@@ -41,25 +41,28 @@ COMPLETE = f"{NAMES['baseline']}, complete graph"
 FIXED: dict[str, tuple[dict[str, Any], Look]] = {  # by label: settings that select the runs, and style of the curve
     NAMES["allreduce"]: ({"method": "allreduce"}, {"color": COLORS["allreduce"]}),
     COMPLETE: ({"method": "baseline", "graph": "complete"}, {"color": COLORS["baseline"], "linestyle": ":"}),
-    **{named("baseline", rate): (ON_RING | {"rate": rate}, at_rate("baseline", rate)) for rate in (1.0, 2.0)},
+    **{
+        name_method("baseline", rate): (ON_RING | {"rate": rate}, choose_look_by_rate("baseline", rate))
+        for rate in (1.0, 2.0)
+    },
 }
 WEAKER = f"{NAMES['acid']}, c = "
 MARKERS = ("o", "D", "s", "^")  # of A²CiD² at strengths 1, 1/4, 1/16 and 1/64
 
 
-def look_of(label: str) -> Look:
-    """Return the style in which a method is drawn, from its label in `compared`. Weaker A²CiD² has a lighter colour."""
+def choose_look(label: str) -> Look:
+    """Return a method's style, given its label in `list_compared_methods`. Weaker A²CiD² has a lighter colour."""
     if label in FIXED:
         return FIXED[label][1] | {"label": label}
     method, _, title = label.rpartition(", ")
     if title in (titles := [kind.title for kind in GRAPHS.values()]):
-        return look_of(method) | {"label": label, "linestyle": (0, (1 + titles.index(title) % 5, 1, 1, 1))}
+        return choose_look(method) | {"label": label, "linestyle": (0, (1 + titles.index(title) % 5, 1, 1, 1))}
     strength = float(Fraction(label.removeprefix(WEAKER))) if label.startswith(WEAKER) else 1.0
     quarters = min(3, round(-math.log(strength, 4))) if strength < 1 else 0
     return {"label": label, "color": shades("acid", 7)[(6, 3, 1, 0)[quarters]], "marker": MARKERS[quarters]}
 
 
-def compared(frames: Frames) -> dict[str, dict[str, Any]]:
+def list_compared_methods(frames: Frames) -> dict[str, dict[str, Any]]:
     """Return the methods to compare that occur among the runs: the settings that select their runs, by label.
 
     The label names the graph if it is not the ring.
@@ -78,18 +81,18 @@ def compared(frames: Frames) -> dict[str, dict[str, Any]]:
 REGIME = ["model.name", "model.width", "workers", "data.partition", "optim.clip"]  # settings of a training setup
 
 
-def by_regime(frames: Frames) -> dict[str, Frames]:
+def group_by_regime(frames: Frames) -> dict[str, Frames]:
     """Return the runs of each training setup, keyed by a title that describes the setup."""
-    found = {}
+    groups = {}
     for (name, width, workers, partition, clip), runs in frames.runs.groupby(REGIME, dropna=False, sort=False):
         data = f", {PARTITION_NAMES[partition]}" if partition != "iid" else ""
         clipped = "" if pd.isna(clip) else ", clipped"
         title = f"{networks.described(name, width)}{clipped}, n = {workers}{data}"
-        found[title] = frames.where(frames.runs.index.isin(runs.index))
-    return found
+        groups[title] = frames.where(frames.runs.index.isin(runs.index))
+    return groups
 
 
-def points(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: float, **look: Any) -> None:
+def draw_means(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: float, **look: Any) -> None:
     """Plot means in a column of `Frames.summary` with error bars, and a cross where some of the runs diverged.
 
     If all of them diverged, there is no mean. The cross is then below the axis, at a different height for each method.
@@ -105,7 +108,7 @@ def points(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: float, 
         ax.plot(gone, [place] * len(gone), transform=ax.get_xaxis_transform(), markersize=3.5, clip_on=False, **cross)
 
 
-def near_the_best(row: Sequence[Axes]) -> None:
+def zoom_on_best(row: Sequence[Axes]) -> None:
     """Limit the common y axis of a row of panels to the values near the best one."""
     drawn = [line for ax in row for line in ax.lines if line.get_linestyle() != "None"]
     values = np.concatenate([line.get_ydata(orig=False) for line in drawn])
@@ -115,29 +118,29 @@ def near_the_best(row: Sequence[Axes]) -> None:
         row[0].set_ylim(max(best - 1.2 * span, best - POINTS), best + 0.05 * min(span, POINTS))
 
 
-def by_rate(frames: Frames, *metrics: str, **labels: Any) -> pd.DataFrame:
-    """Summarise every method of `compared` by learning rate.
+def summarise_by_learning_rate(frames: Frames, *metrics: str, **labels: Any) -> pd.DataFrame:
+    """Summarise every method of `list_compared_methods` by learning rate.
 
     The columns are `metrics`, the consensus distance, the constant columns `labels`, and `row`, the method's label.
     """
     frames = frames.assign(distance=consensus(frames))
     tables = [
         frames.select(**case).summary(["optim.lr"], *metrics, "distance").sort_values("optim.lr").assign(row=label)
-        for label, case in compared(frames).items()
+        for label, case in list_compared_methods(frames).items()
     ]
     return pd.concat(tables).assign(**labels).rename(columns={"optim.lr": "learning_rate"})
 
 
-def against_the_rate(ax: Axes, numbers: pd.DataFrame) -> None:
+def draw_against_learning_rate(ax: Axes, numbers: pd.DataFrame) -> None:
     """Plot the test accuracy of the averaged model against the learning rate, with one curve per method."""
     for label, table in numbers.groupby("row", sort=False):
-        points(ax, table["learning_rate"], table, "average", 100, **look_of(str(label)))
+        draw_means(ax, table["learning_rate"], table, "average", 100, **choose_look(str(label)))
     ax.set(xscale="log")
-    style.log_ticks(ax, sorted(numbers["learning_rate"].unique()))
+    style.set_log_ticks(ax, sorted(numbers["learning_rate"].unique()))
     ax.tick_params(axis="x", pad=3 + 5.5 * numbers.loc[numbers["average"].isna(), "row"].nunique())
 
 
-def with_both_accuracies(frames: Frames) -> Frames:
+def add_accuracies(frames: Frames) -> Frames:
     """Add the test accuracies `average` (of the averaged model) and `workers` (mean over single workers).
 
     Under all-reduce, both are the same.
@@ -146,23 +149,23 @@ def with_both_accuracies(frames: Frames) -> Frames:
     return frames.assign(average=average, workers=frames.column("worker_test_accuracy_mean").fillna(average))
 
 
-def rates_by_network(context: Context) -> pd.DataFrame:
+def summarise_rates_by_network(context: Context) -> pd.DataFrame:
     """Return the accuracy of the averaged model and of single workers by learning rate, for every training setup."""
     tables = []
-    for title, frames in by_regime(context.frames).items():
-        tables.append(by_rate(with_both_accuracies(frames), "average", "workers", regime=title))
+    for title, frames in group_by_regime(context.frames).items():
+        tables.append(summarise_by_learning_rate(add_accuracies(frames), "average", "workers", regime=title))
     return pd.concat(tables)
 
 
-@drawn_from(rates_by_network)
+@drawn_from(summarise_rates_by_network)
 def learning_rate(numbers: pd.DataFrame, _: Context) -> Canvas:
     regimes = dict(list(numbers.groupby("regime", sort=False)))
     rows = math.ceil(len(regimes) / 2)
     figure, axes = style.new(rows, min(2, len(regimes)), height=0.4 + 2.3 * rows, squeeze=False)
-    for ax, (title, own) in zip(axes.flat, regimes.items(), strict=False):
-        against_the_rate(ax, own)
+    for ax, (title, group) in zip(axes.flat, regimes.items(), strict=False):
+        draw_against_learning_rate(ax, group)
         ax.set(title=title, xlabel="base learning rate", ylabel="test accuracy (%)")
-        near_the_best([ax])
+        zoom_on_best([ax])
     for ax in axes.flat[len(regimes) :]:
         ax.remove()
     style.shared_legend(figure, 3)
@@ -176,37 +179,40 @@ MEASURES = {  # in the figure on strength: axis label, and whether it is a ratio
 }
 
 
-def relative(frames: Frames) -> Frames:
+def divide_by_baseline(frames: Frames) -> Frames:
     """Express every measure relative to the baseline at rate 1 with the same seed, workers, data, pairing and momentum.
 
     The column `smaller` tells whether the run's learning rate is below that of this baseline.
     """
     frames = frames.assign(
         distance=consensus(frames),
-        loss=over_training(frames, "loss_difference"),
+        loss=mean_over_training(frames, "loss_difference"),
         accuracy=100 * frames.column("worker_test_accuracy_mean").astype(float),
     )
     runs = frames.runs
     same = ["workers", "data.partition", "pairing", "optim.momentum"]
     usual = (runs["method"] == "baseline") & (runs["rate"] == 1)
-    known = reference(runs, usual, same, list(MEASURES))
+    baseline = look_up_reference(runs, usual, same, list(MEASURES))
     return frames.assign(
-        **{key: runs[key] / known[key] if ratio else runs[key] - known[key] for key, (_, ratio) in MEASURES.items()},
-        smaller=below(runs, usual, same),
+        **{
+            key: runs[key] / baseline[key] if ratio else runs[key] - baseline[key]
+            for key, (_, ratio) in MEASURES.items()
+        },
+        smaller=has_lower_learning_rate(runs, usual, same),
     )
 
 
-def strengths(context: Context) -> pd.DataFrame:
+def summarise_strengths(context: Context) -> pd.DataFrame:
     """Return `MEASURES` of the baseline at rate 2 and of A²CiD² by strength.
 
-    There is one row per condition (see `conditions`), number of workers and SGD momentum.
+    There is one row per condition (see `group_by_condition`), number of workers and SGD momentum.
     """
-    frames = relative(context.frames)
+    frames = divide_by_baseline(context.frames)
     tables = []
     names = {"optim.lr": "learning_rate", "optim.momentum": "sgd_momentum"}
     by = ["method", "workers", *names, "strength", "smaller"]
-    for title, own in conditions(frames).items():
-        chosen = own.where((own.column("method") == "acid") | (own.column("rate") == 2))
+    for title, group in group_by_condition(frames).items():
+        chosen = group.where((group.column("method") == "acid") | (group.column("rate") == 2))
         table = chosen.summary(by, *MEASURES).sort_values(
             ["workers", "optim.momentum", "strength"], na_position="first"
         )
@@ -214,16 +220,18 @@ def strengths(context: Context) -> pd.DataFrame:
     return pd.concat(tables)
 
 
-@drawn_from(strengths)
+@drawn_from(summarise_strengths)
 def strength(numbers: pd.DataFrame, _: Context) -> Canvas:
     conditions = dict(list(numbers.groupby("condition", sort=False)))
     values = sorted(numbers["strength"].dropna().unique())
     figure, axes = style.new(3, len(conditions), height=5.0, squeeze=False, sharex=True, sharey="row")
     for column, (title, here) in zip(axes.T, conditions.items(), strict=True):
-        for (n, momentum), own in here.groupby(["workers", "sgd_momentum"]):
+        for (n, momentum), group in here.groupby(["workers", "sgd_momentum"]):
             look = {"color": color_of_size(n), "linestyle": "-" if momentum else "--"}
             look["label"] = f"n = {n}, SGD momentum {momentum:g}"
-            draw_strengths(column, own.assign(x=own["strength"].map(values.index, na_action="ignore").fillna(-1)), look)
+            draw_strengths(
+                column, group.assign(x=group["strength"].map(values.index, na_action="ignore").fillna(-1)), look
+            )
         column[0].set_title(title.replace(", ", ",\n"))
         column[-1].set(xlabel="strength c of A²CiD²", xticks=range(-1, len(values)))
         column[-1].set_xticklabels(["twice\nthe rate", *map(format_fraction, values)])
@@ -246,20 +254,20 @@ def strength(numbers: pd.DataFrame, _: Context) -> Canvas:
     return figure
 
 
-def conditions(frames: Frames) -> dict[str, Frames]:
+def group_by_condition(frames: Frames) -> dict[str, Frames]:
     """Return the runs of each combination of partition and pairing that occurs, keyed by title."""
     pairings = {"poisson": "", "availability": ", first come first served"}
-    found = {}
+    groups = {}
     for (pairing, suffix), (partition, name) in itertools.product(pairings.items(), PARTITION_NAMES.items()):
-        found[name + suffix] = frames.select(data__partition=partition, pairing=pairing)
-    return {title: own for title, own in found.items() if len(own.runs)}
+        groups[name + suffix] = frames.select(data__partition=partition, pairing=pairing)
+    return {title: group for title, group in groups.items() if len(group.runs)}
 
 
-def draw_strengths(axes: Sequence[Axes], own: pd.DataFrame, look: Look) -> None:
+def draw_strengths(axes: Sequence[Axes], group: pd.DataFrame, look: Look) -> None:
     """Draw one measure per panel of a column: the baseline at rate 2 (x = −1), then A²CiD² by strength."""
     for ax, key in zip(axes, MEASURES, strict=True):
-        points(ax, own["x"], own, key, 1, **look | {"linestyle": "", "label": None})
-        weaker = own[own["x"] >= 0]
+        draw_means(ax, group["x"], group, key, 1, **look | {"linestyle": "", "label": None})
+        weaker = group[group["x"] >= 0]
         ax.plot(weaker["x"], weaker[key], linewidth=1.0, **look)
-        smaller = own[own["smaller"]]
+        smaller = group[group["smaller"]]
         ax.plot(smaller["x"], smaller[key], "o", markersize=3, mfc="white", color=look["color"], zorder=3)

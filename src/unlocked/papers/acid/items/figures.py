@@ -24,8 +24,8 @@ from unlocked.items.output import Canvas, Figure, drawn_from
 from unlocked.items.style import draw_curves
 from unlocked.papers.acid.cluster import CLUSTER
 from unlocked.papers.acid.items.methods import (
-    at_rate,
-    named,
+    choose_look_by_rate,
+    name_method,
 )
 
 EPOCHS = "epochs (all workers)"
@@ -42,18 +42,18 @@ def large_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
     accuracies = numbers[numbers["metric"] == "test_accuracy"].sort_values("step")
     if "unfinished" in accuracies:
         accuracies = accuracies[accuracies["unfinished"].isna()]
-    last = {named(row.method, row.rate): f": {100 * row.mean:.1f} %" for row in accuracies.itertuples()}
+    last = {name_method(row.method, row.rate): f": {100 * row.mean:.1f} %" for row in accuracies.itertuples()}
     figure, axes = style.new(1, 2, height=2.5)
     panels = [(ax, metric, "epoch") for ax, metric in zip(axes, _LOSS_AND_ACCURACY, strict=True)]
-    draw_curves(numbers, panels, ["method", "rate"], at_rate)
+    draw_curves(numbers, panels, ["method", "rate"], choose_look_by_rate)
     for line in (*axes[0].lines, *axes[1].lines):  # those of unfinished runs have other labels, and get no value
         label = str(line.get_label())
         line.set_label(label + last.get(label, ""))
     axes[0].set(xlabel=EPOCHS, ylabel=LOSS)
     axes[1].set(xlabel=EPOCHS, ylabel="test accuracy of the average (%)")
-    style.percent(axes[1])
+    style.show_percent(axes[1])
     where = f"{numbers['workers'].max()} workers"
-    style.panel(axes, [f"training loss, {where}", f"test accuracy, {where}"])
+    style.set_panel_titles(axes, [f"training loss, {where}", f"test accuracy, {where}"])
     style.shared_legend(figure, 2)
     return figure
 
@@ -104,8 +104,8 @@ def figure_2(context: Context) -> Figure:
     alone = asynchronous_trace(events, horizon)
     figure, axes = style.new(1, 2, height=2.1, sharey=True)
     for ax, trace in zip(axes, (together, alone), strict=True):
-        for (kind, worker), own in trace[trace["kind"].isin(SPANS)].groupby(["kind", "worker"]):
-            bars = list(zip(own["start"], own["end"] - own["start"], strict=True))
+        for (kind, worker), spans in trace[trace["kind"].isin(SPANS)].groupby(["kind", "worker"]):
+            bars = list(zip(spans["start"], spans["end"] - spans["start"], strict=True))
             ax.broken_barh(bars, (worker - 0.36, 0.72), color=SPANS[kind], edgecolor="white", linewidth=0.8, label=kind)
         for row in trace[trace["kind"] == "averaging"].itertuples():
             pair = [row.worker, row.peer]
@@ -115,7 +115,9 @@ def figure_2(context: Context) -> Figure:
         ax.grid(False)
     axes[0].set_ylabel("worker")
     axes[0].invert_yaxis()
-    style.panel(axes, ["synchronous: all-reduce after every gradient", "asynchronous: pairs average when they meet"])
+    style.set_panel_titles(
+        axes, ["synchronous: all-reduce after every gradient", "asynchronous: pairs average when they meet"]
+    )
     style.shared_legend(figure, 4)
     return Figure(figure, pd.concat([together.assign(panel="synchronous"), alone.assign(panel="asynchronous")]))
 

@@ -39,19 +39,19 @@ def color_of_size(workers: int) -> str:
     return {16: style.ORANGE, 64: style.PURPLE, 4: style.BLUE, 8: style.RED, 32: style.GREEN}.get(workers, style.SKY)
 
 
-def named(method: str, rate: float | None = None) -> str:
+def name_method(method: str, rate: float | None = None) -> str:
     """Return a method's name, with the communication rate if that is not 1: `A²CiD², twice the communication`."""
     times = "" if rate is None or pd.isna(rate) else TIMES.get(rate, f"{rate:g} ×")
     return f"{NAMES[method]}, {times} the communication" if times else NAMES[method]
 
 
-def at_rate(method: str, rate: float) -> dict[str, Any]:
+def choose_look_by_rate(method: str, rate: float) -> dict[str, Any]:
     """Return the label, colour and line style of a method at a communication rate. All-reduce's is missing."""
     dashes = "-" if pd.isna(rate) else DASHES.get(rate, "-.")
-    return {"label": named(method, rate), "color": COLORS[method], "linestyle": dashes}
+    return {"label": name_method(method, rate), "color": COLORS[method], "linestyle": dashes}
 
 
-def by_workers(workers: Sequence[int]) -> Callable[[str, int], dict[str, Any]]:
+def choose_look_by_workers(workers: Sequence[int]) -> Callable[[str, int], dict[str, Any]]:
     """Return a function from (method, number of workers) to the label and style of a curve.
 
     Larger numbers have darker shades. If there are several, many curves overlap: the baseline's are then dotted and
@@ -71,25 +71,25 @@ def chi(graph: str, workers: int) -> tuple[float, float]:
     return topology.chi(topology.build(graph, workers))
 
 
-def constants(graphs: Iterable[str], sizes: Sequence[int]) -> pd.DataFrame:
+def tabulate_graph_constants(graphs: Iterable[str], sizes: Sequence[int]) -> pd.DataFrame:
     """Return chi1, chi2 and `root` = sqrt(chi1 chi2), with one row per graph and number of workers."""
     rows = [(name, n, *chi(name, n)) for name, n in itertools.product(graphs, sizes)]
     table = pd.DataFrame(rows, columns=["graph", "workers", "chi1", "chi2"])
     return table.assign(root=(table["chi1"] * table["chi2"]) ** 0.5)
 
 
-def reference(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str], names: Sequence[str]) -> pd.DataFrame:
+def look_up_reference(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str], names: Sequence[str]) -> pd.DataFrame:
     """Look up the reference run of every run, and return its columns `names`, indexed like `runs`.
 
     The reference run is the one among `chosen` with the same seed and the same values in the columns `same`. Values are
     missing if there is no such run or if it diverged.
     """
     keys = [*same, "seed"]
-    known = runs[chosen & ~runs["diverged"]].set_index(keys)[[*names]]
-    return runs[keys].join(known, on=keys)[[*names]]
+    references = runs[chosen & ~runs["diverged"]].set_index(keys)[[*names]]
+    return runs[keys].join(references, on=keys)[[*names]]
 
 
-def below(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str]) -> pd.Series:
+def has_lower_learning_rate(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str]) -> pd.Series:
     """Return for each run whether its learning rate is below that of its reference runs.
 
     These are the `chosen` runs, including diverged ones, with the same values in the columns `same`.

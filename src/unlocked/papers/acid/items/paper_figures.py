@@ -19,7 +19,13 @@ from unlocked.items.frames import Frames
 from unlocked.items.output import Canvas, Figure, drawn_from
 from unlocked.items.style import draw_curves
 from unlocked.papers.acid.items.figures import DISTANCE, EPOCHS, LOSS, draw_graph
-from unlocked.papers.acid.items.methods import COLORS, NAMES, at_rate, by_workers, constants
+from unlocked.papers.acid.items.methods import (
+    COLORS,
+    NAMES,
+    choose_look_by_rate,
+    choose_look_by_workers,
+    tabulate_graph_constants,
+)
 
 CURVE = ["method", "workers", "rate"]  # settings that identify a curve
 NARROW = 1.3 * style.COLUMN  # inches: width of a figure with one panel
@@ -38,18 +44,18 @@ def _select_doubled_rate(frames: Frames) -> Frames:
 
 def _draw_by_rate(ax: Axes, numbers: pd.DataFrame, metric: str) -> None:
     """Draw a curve for each method and communication rate."""
-    draw_curves(numbers, [(ax, metric, "epoch")], ["method", "rate"], at_rate)
+    draw_curves(numbers, [(ax, metric, "epoch")], ["method", "rate"], choose_look_by_rate)
     ax.set(xlabel=EPOCHS, ylabel=LOSS if metric == "train_loss" else f"consensus distance {DISTANCE}", yscale="log")
 
 
 def _draw_by_workers(ax: Axes, numbers: pd.DataFrame) -> None:
     """Draw the training loss for each method and number of workers."""
-    look = by_workers(sorted(numbers["workers"].unique()))
+    look = choose_look_by_workers(sorted(numbers["workers"].unique()))
     several = numbers["method"].nunique() > 1  # then curves overlap, and bands would hide them
 
     def choose_look(method: str, workers: int) -> dict[str, Any]:
-        own = look(method, workers)
-        return own if several else {key: own[key] for key in ("label", "color")}
+        options = look(method, workers)
+        return options if several else {key: options[key] for key in ("label", "color")}
 
     ordered = numbers.sort_values(["method", "workers"], ascending=[False, True], kind="stable")
     draw_curves(ordered, [(ax, "train_loss", "epoch")], ["method", "workers"], choose_look, band=not several)
@@ -85,7 +91,9 @@ def figure_3(numbers: pd.DataFrame, _: Context) -> Canvas:
             f"published, on CIFAR-10: {cell['published']} ± {cell['published_deviation']}"
         )
         right.text(0.98, 0.98, text, transform=right.transAxes, ha="right", va="top", fontsize="small")
-    style.panel((left, right), ["by number of workers", f"by communication rate, n = {by_rate['workers'].max()}"])
+    style.set_panel_titles(
+        (left, right), ["by number of workers", f"by communication rate, n = {by_rate['workers'].max()}"]
+    )
     style.legends_below((left, right), (2, 1))
     return figure
 
@@ -111,7 +119,9 @@ def figure_5(numbers: pd.DataFrame, _: Context) -> Canvas:
     distance = numbers[numbers["panel"] == "b"]
     _draw_by_workers(left, numbers[numbers["panel"] == "a"])
     _draw_by_rate(right, distance, "consensus_distance")
-    style.panel((left, right), ["training loss of A²CiD²", f"consensus distance, n = {distance['workers'].max()}"])
+    style.set_panel_titles(
+        (left, right), ["training loss of A²CiD²", f"consensus distance, n = {distance['workers'].max()}"]
+    )
     style.legends_below((left, right), 1)
     return figure
 
@@ -120,7 +130,7 @@ PUBLISHED_CHI = {"complete": (1, 1), "exponential": (2, 1), "ring": (13, 1)}  # 
 
 
 def figure_6(_: Context) -> Figure:
-    numbers = constants(PUBLISHED_CHI, [16])
+    numbers = tabulate_graph_constants(PUBLISHED_CHI, [16])
     numbers[["published_chi1", "published_chi2"]] = list(PUBLISHED_CHI.values())
     figure, axes = style.new(1, len(numbers), width=0.8 * style.PAGE, height=2.2)
     for ax, row in zip(axes, numbers.itertuples(), strict=True):

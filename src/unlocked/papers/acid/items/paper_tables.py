@@ -13,7 +13,7 @@ from unlocked.gossip import topology
 from unlocked.items.cell import TableCell
 from unlocked.items.comparison import Place, compare_cells, format_ours, tabulate_cells
 from unlocked.items.context import Context
-from unlocked.items.measures import exponent
+from unlocked.items.measures import fit_exponent
 from unlocked.items.table import NONE, OURS, PUBLISHED, Format, Row, Table, number, tabulate
 from unlocked.papers.acid import cluster
 from unlocked.papers.acid.items.methods import NAMES, TITLES, chi
@@ -80,7 +80,9 @@ def table_2(context: Context) -> Table:
         for graph, order in orders.items():
             counts = [counters[method](graph, n) for n in SIZES]
             fit = pd.DataFrame({"method": method, "graph": graph, "workers": SIZES, "communications": counts})
-            fits.append(fit.assign(exponent=exponent(fit["workers"], fit["communications"]), published_exponent=order))
+            fits.append(
+                fit.assign(exponent=fit_exponent(fit["workers"], fit["communications"]), published_exponent=order)
+            )
     numbers = pd.concat(fits)
     cells: dict[str, Format] = {
         "{graph}" + OURS: "n^{exponent:.2f} ({communications:.0f})".format_map,
@@ -205,7 +207,7 @@ def table_6(context: Context) -> Table:
     numbers = _compare_all_runs(context, measures)
 
     def place(cell: Row) -> list[tuple[str, str]]:
-        size = f", n = {cell['workers']}" * (cell["workers"] != workers)
+        size = f", n = {cell['workers']}" if cell["workers"] != workers else ""
         return [(_name_row(cell, {"rate": 1}) + size, STATISTICS[cell["metric"]])]
 
     def format_statistic(cell: Row) -> str:

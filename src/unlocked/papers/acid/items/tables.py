@@ -21,7 +21,7 @@ from unlocked.papers.acid import cluster
 from unlocked.papers.acid.items import methods
 from unlocked.papers.acid.items.methods import (
     NAMES,
-    reference,
+    look_up_reference,
 )
 
 OVER_SEEDS = "Mean ± standard deviation over seeds"
@@ -45,11 +45,13 @@ def gap_to_allreduce(context: Context) -> Table:
 RATIO = mean_deviation("ratio", ".3g", 1.0, ".2g")
 
 
-def with_ratio(frames: Frames, rows: methods.Cases, row: str, *same: str) -> Frames:
+def add_distance_ratio(frames: Frames, rows: methods.Cases, row: str, *same: str) -> Frames:
     """Add `ratio` to the runs of `rows`: consensus distance relative to the run in `row` with equal seed and `same`."""
     frames = frames.labelled(rows)
     runs = frames.runs.assign(distance=consensus(frames))
-    return frames.assign(ratio=runs["distance"] / reference(runs, runs["row"] == row, same, ["distance"])["distance"])
+    return frames.assign(
+        ratio=runs["distance"] / look_up_reference(runs, runs["row"] == row, same, ["distance"])["distance"]
+    )
 
 
 ENGINE_ROWS: methods.Cases = {
@@ -65,7 +67,7 @@ def engines(context: Context) -> Table:
     frames = frames.assign(per_gradient=talks, distance=consensus(frames))
     keys = ["method", "engine"]
     shown = frames.summary(["row", *keys], "per_gradient", "distance", "test_accuracy")
-    shown = shown.join(distributions(frames.runs), on=keys)
+    shown = shown.join(tabulate_averaging_shares(frames.runs), on=keys)
     shown["difference"] = shown["variation"].where(shown["engine"] != "virtual")
     cells = {
         "communications per gradient": number("per_gradient"),
@@ -83,14 +85,14 @@ def engines(context: Context) -> Table:
     return tabulate(shown, "{row}", cells, corner="ring", notes=notes, numbers=numbers)
 
 
-def distributions(runs: pd.DataFrame) -> pd.DataFrame:
+def tabulate_averaging_shares(runs: pd.DataFrame) -> pd.DataFrame:
     """Return the shares of gradients with 0, 1, 2, and 3 or more averagings before them, by method and engine.
 
     `variation` is the total variation distance from the distribution in virtual time.
     """
     keys = ["method", "engine"]
     every = [averagings_between_gradients(run) for run in runs.to_dict("records")]
-    counts = pd.DataFrame([dict(enumerate(own)) for own in every]).sort_index(axis=1).fillna(0)
+    counts = pd.DataFrame([dict(enumerate(run_counts)) for run_counts in every]).sort_index(axis=1).fillna(0)
     shares = counts.div(counts.sum(axis=1), axis=0).set_index(pd.MultiIndex.from_frame(runs[keys]))
     shares = shares.groupby(keys).mean()
     virtual = shares.xs("virtual", level="engine").loc[shares.index.get_level_values("method")].to_numpy()
@@ -110,10 +112,10 @@ def averagings_between_gradients(run: Mapping[str, Any]) -> np.ndarray:
     gradients = int(run["counts.gradients"])
     regular = {name: True for name in ("fixed_count", "in_turn") if run[name]}
     events = schedules.PAIRINGS[run["pairing"]](graph, run["rate"], gradients, run["seed"], clock, **regular)
-    return np.bincount(between_gradients(events))
+    return np.bincount(list_averagings_before_gradients(events))
 
 
-def between_gradients(events: schedules.Schedule) -> np.ndarray:
+def list_averagings_before_gradients(events: schedules.Schedule) -> np.ndarray:
     """Return the number of averagings before each gradient since its worker's previous one, sorted by worker."""
     counts = []
     for worker in range(events.workers):
@@ -136,7 +138,7 @@ RELEASED_ROWS: methods.Cases = {
 
 def released_code(context: Context) -> Table:
     columns = {"ratio": "ratio", "average": "test_accuracy", "workers": "worker_test_accuracy_mean"}
-    shown = with_ratio(context.frames, RELEASED_ROWS, "exact dynamics").summary(["row", *EXACT], **columns)
+    shown = add_distance_ratio(context.frames, RELEASED_ROWS, "exact dynamics").summary(["row", *EXACT], **columns)
     cells = {
         "distance / exact": RATIO,
         "average (%)": mean_deviation("average"),

@@ -17,7 +17,7 @@ from unlocked.papers.forward_gradient.published_curves import EPOCH, QUANTITIES,
 
 METRICS = ("train_loss", "block_train_loss", "cosine")
 _DOTS = overlay.UNDER | overlay.POINTS | {"linestyle": "", "markersize": 7, "alpha": 0.45}
-_SPARE = (style.SKY, style.PURPLE, style.ORANGE, *style.sequence(24)[::-1])  # for methods that share a guess
+_SPARE = (style.SKY, style.PURPLE, style.ORANGE, *style.sequential_colours(24)[::-1])  # for methods that share a guess
 
 
 def list_points(frames: Frames) -> pd.DataFrame:
@@ -54,7 +54,7 @@ def draw_first_steps(points: pd.DataFrame) -> Canvas:
         ax.set_xlim(left=0)
         ax.set_ylabel("cosine of guess and target" if metric == "cosine" else f"{QUANTITIES[metric]} (nats)")
         overlay.label_axis(ax, "step")
-    style.panel(
+    style.set_panel_titles(
         axes, ["the whole net" if metric == "train_loss" else "the last block with a guess" for metric in metrics]
     )
     keys = {"published": _DOTS, "ours, a line for each seed": {"linewidth": 0.8}}

@@ -20,7 +20,7 @@ from unlocked.items.table import Row
 from unlocked.papers.forward_gradient import plotted, published_curves
 from unlocked.papers.forward_gradient.items import overlay
 from unlocked.papers.forward_gradient.items.names import SPACES
-from unlocked.papers.forward_gradient.items.tables import by_method
+from unlocked.papers.forward_gradient.items.tables import sort_by_method
 from unlocked.vision.networks import NETWORKS
 
 METHOD = ["target", "guess", "space"]
@@ -78,21 +78,21 @@ def _draw_losses(numbers: pd.DataFrame, context: Context, along: str, label: str
         ax.set_ylim(bottom=0)
     axes[0].set_ylabel(label)
     titles = [f"{'the start' if is_start else 'ours'}, {SPACES[space]}" for space in ("activity", "weight")]
-    style.panel(axes, [*titles, "the paper's panel" if is_overlaid else "published, at the paper's setting"])
+    style.set_panel_titles(axes, [*titles, "the paper's panel" if is_overlaid else "published, at the paper's setting"])
     _add_legend(figure, is_overlaid, 4)
     return figure
 
 
 def _final_local_losses(context: Context) -> pd.DataFrame:
     """Return the final losses of the auxiliary net on every block but the last: of the probe, if the run has any."""
-    frames = by_method(context.frames).assign(space=context.frames.column("space"))
+    frames = sort_by_method(context.frames).assign(space=context.frames.column("space"))
     has_probes = frames.column("probes").notna()
     history = frames.history
     prefix = history["run"].map(has_probes.map({True: "probe_", False: "block_"}))
     parts = [history[history["metric"] == prefix + loss].assign(metric=loss) for loss in LOSSES]
     blocks = NETWORKS[frames.runs["model.name"].iloc[0]].blocks
-    own = Frames(frames.runs, pd.concat(parts).query(f"0 <= index < {blocks - 1}"))
-    curves = pd.concat(own.completed.curve(loss, [*METHOD, "index"]) for loss in LOSSES)
+    local_losses = Frames(frames.runs, pd.concat(parts).query(f"0 <= index < {blocks - 1}"))
+    curves = pd.concat(local_losses.completed.curve(loss, [*METHOD, "index"]) for loss in LOSSES)
     final = curves[curves["step"] == curves["step"].max()].drop(columns=["step", "epoch"])
     lost = frames.runs.groupby(METHOD, dropna=False, sort=False)["diverged"].sum().reset_index()
     return lost.merge(final, how="left", on=METHOD).rename(columns={"index": "block"})
@@ -106,7 +106,7 @@ def losses_by_block(numbers: pd.DataFrame, context: Context) -> Canvas:
 
 def _losses(context: Context) -> pd.DataFrame:
     frames = published_curves.smooth_frames(context.frames) if _has_papers_size(context) else context.frames
-    return by_method(frames).curves(list(LOSSES), METHOD)
+    return sort_by_method(frames).curves(list(LOSSES), METHOD)
 
 
 @drawn_from(_losses)

@@ -13,7 +13,7 @@ from unlocked.items.comparison import NOT_RUN, compare_cells, look_up_setting, t
 from unlocked.items.context import Context
 from unlocked.items.table import Row, Table
 from unlocked.papers.forward_gradient.items.names import SPACES
-from unlocked.papers.forward_gradient.items.tables import by_method
+from unlocked.papers.forward_gradient.items.tables import sort_by_method
 from unlocked.vision.data import DATASETS
 from unlocked.vision.networks import NETWORKS
 
@@ -37,36 +37,36 @@ def table_1(_: Context) -> Table:
     return Table.of_texts(pd.DataFrame(rows, columns=["guess", "target", "unlocking", "computed"]), notes=notes)
 
 
-def _data(cell: Row) -> str:
+def _label_data(cell: Row) -> str:
     theirs = DATASETS[cell["data.name"]].title
     ours = cell["our_data"]
     return theirs if pd.isna(ours) or ours == cell["data.name"] else f"{DATASETS[ours].title} (paper: {theirs})"
 
 
-def _blocks(cell: Row) -> str:
+def _label_blocks(cell: Row) -> str:
     return f"{NETWORKS[cell['model.name']].blocks} blocks"
 
 
-def _width(cell: Row) -> str:
+def _label_width(cell: Row) -> str:
     return f"width {cell['model.width']:g}"
 
 
-def _auxiliary(cell: Row) -> str:
+def _label_auxiliary(cell: Row) -> str:
     return cell["auxiliary"] if pd.notna(cell.get("auxiliary")) else ""
 
 
-def _space(cell: Row) -> str:
+def _label_space(cell: Row) -> str:
     return SPACES.get(cell.get("space", ""), "")
 
 
-def _guess(cell: Row) -> str:
+def _label_guess(cell: Row) -> str:
     if cell["guess"] == "random":
         return f"{cell['distribution'].capitalize()} guess"
     return Method(cell["target"], cell["guess"]).label
 
 
-def _target(cell: Row) -> str:
-    return f"{cell['target']} target" if _space(cell) else ""
+def _label_target(cell: Row) -> str:
+    return f"{cell['target']} target" if _label_space(cell) else ""
 
 
 def _tabulate(context: Context, rows: Sequence[Label], columns: Sequence[Label], *notes: str) -> Table:
@@ -79,9 +79,9 @@ def _tabulate(context: Context, rows: Sequence[Label], columns: Sequence[Label],
         return ", ".join(filter(None, (label(cell) for label in labels)))
 
     def place(cell: Row) -> list[tuple[str, str]]:
-        spans_both = not _space(cell) and _guess not in columns
+        spans_both = not _label_space(cell) and _label_guess not in columns
         cells = [{**cell, "space": space} for space in SPACES] if spans_both else [cell]
-        return [(name(cell, rows), name(one, columns)) for one in cells]
+        return [(name(cell, rows), name(placed, columns)) for placed in cells]
 
     numbers = _compare(context)
     notes = (*notes, *_describe_stand_ins(context, numbers), *_describe_runs(context))
@@ -96,7 +96,8 @@ def _describe_stand_ins(context: Context, numbers: pd.DataFrame) -> list[str]:
         for ours, theirs in others.groupby("our_data", sort=False)["data.name"].unique().items()
     ]
     trained = [cell.runs for cell in context.cells if cell.runs]
-    sentences += ["Cells that differ only in the data set show the same runs."] * (len({*trained}) < len(trained))
+    if len({*trained}) < len(trained):
+        sentences.append("Cells that differ only in the data set show the same runs.")
     return [" ".join(sentences)] if sentences else []
 
 
@@ -124,7 +125,7 @@ def _describe_runs(context: Context) -> list[str]:
     if narrowest < 1:
         share = format_fraction(narrowest)
         notes.append(f"Our auxiliary nets have {share} of the paper's width, which weakens local guesses and targets.")
-    methods = by_method(frames)
+    methods = sort_by_method(frames)
     rates = context.learning_rates(methods, "method")
     if methods.runs.groupby("method")["optim.lr"].nunique().max() > 1:
         rates += " The table's CSV file has the rate of each cell."
@@ -133,44 +134,46 @@ def _describe_runs(context: Context) -> list[str]:
 
 def global_target(context: Context) -> Table:
     """Tables 2 and 3."""
-    return _tabulate(context, (_guess, _auxiliary), (_data, _space))
+    return _tabulate(context, (_label_guess, _label_auxiliary), (_label_data, _label_space))
 
 
 def table_4(context: Context) -> Table:
-    return _tabulate(context, (_blocks, _auxiliary), (_guess, _space))
+    return _tabulate(context, (_label_blocks, _label_auxiliary), (_label_guess, _label_space))
 
 
 def table_5(context: Context) -> Table:
-    return _tabulate(context, (_guess, _auxiliary), (_blocks, _space))
+    return _tabulate(context, (_label_guess, _label_auxiliary), (_label_blocks, _label_space))
 
 
 def table_6(context: Context) -> Table:
-    return _tabulate(context, (_blocks,), (_auxiliary,))
+    return _tabulate(context, (_label_blocks,), (_label_auxiliary,))
 
 
 def table_7(context: Context) -> Table:
-    return _tabulate(_by_data_set(context), (_data, _guess, _auxiliary), (_blocks, _space))
+    return _tabulate(
+        _by_data_set(context), (_label_data, _label_guess, _label_auxiliary), (_label_blocks, _label_space)
+    )
 
 
 def table_8(context: Context) -> Table:
-    return _tabulate(context, (_width, _guess, _auxiliary), (_space,))
+    return _tabulate(context, (_label_width, _label_guess, _label_auxiliary), (_label_space,))
 
 
 def table_9(context: Context) -> Table:
-    return _tabulate(context, (_data, _blocks, _auxiliary), (_guess, _space))
+    return _tabulate(context, (_label_data, _label_blocks, _label_auxiliary), (_label_guess, _label_space))
 
 
 def table_10(context: Context) -> Table:
-    return _tabulate(context, (_width, _auxiliary), (_guess, _space))
+    return _tabulate(context, (_label_width, _label_auxiliary), (_label_guess, _label_space))
 
 
 def table_11(context: Context) -> Table:
-    return _tabulate(context, (_auxiliary,), (_blocks, _space))
+    return _tabulate(context, (_label_auxiliary,), (_label_blocks, _label_space))
 
 
 def table_12(context: Context) -> Table:
     note = "Unlike in every other table, the paper's random guesses are better in the activities than in the weights."
-    return _tabulate(context, (_target, _guess), (_blocks, _space), note)
+    return _tabulate(context, (_label_target, _label_guess), (_label_blocks, _label_space), note)
 
 
 def _by_data_set(context: Context) -> Context:

@@ -37,7 +37,7 @@ def method_name(run: Row) -> str:
     return f"{method.of_target.label} target, {method.label}, {SPACES[run['space']]}{unusual}"
 
 
-def by_method(frames: Frames) -> Frames:
+def sort_by_method(frames: Frames) -> Frames:
     """Sort the runs by method, and add the method's name as the column `method`.
 
     Methods without a projection come first. Both groups are sorted by target, guess (from auxiliary nets, then noise),
@@ -55,7 +55,7 @@ def by_method(frames: Frames) -> Frames:
     return Frames(table.iloc[sorted(range(len(runs)), key=lambda k: order(runs[k]))], frames.history)
 
 
-def under_every(numbers: pd.DataFrame, column: str, values: Iterable[str]) -> pd.DataFrame:
+def repeat_under_values(numbers: pd.DataFrame, column: str, values: Iterable[str]) -> pd.DataFrame:
     """Repeat rows that have no value in a column for each of `values`, so that tables show them under every value.
 
     Other rows are kept if they have one of the values. Rows of the same method stay together.
@@ -66,12 +66,12 @@ def under_every(numbers: pd.DataFrame, column: str, values: Iterable[str]) -> pd
 
 
 def auxiliary_width(context: Context) -> Table:
-    frames = by_method(context.frames)
+    frames = sort_by_method(context.frames)
     width = frames.column("model.auxiliary_width").astype(float).fillna(frames.runs["model.width"])
     channels = (HIDDEN["cnn"] * width).round().where(frames.column("auxiliary").notna())
     frames = frames.assign(channels=channels.map(lambda count: "none" if pd.isna(count) else f"{count:.0f}"))
     numbers = frames.summary(["method", "target", "guess", "space", "averaged", "channels"], *ACCURACIES)
-    shown = under_every(numbers, "channels", [f"{count:.0f}" for count in sorted(channels.dropna().unique())])
+    shown = repeat_under_values(numbers, "channels", [f"{count:.0f}" for count in sorted(channels.dropna().unique())])
     notes = SEEDS_NOTE, "Backpropagation uses no auxiliary net.", context.learning_rates(frames, "method")
     cells = {"{channels} hidden channels": ACCURACY}
     return tabulate(shown, "{method}", cells, corner=CORNER, notes=notes, numbers=numbers)
