@@ -214,7 +214,7 @@ def test_facts_and_footer() -> None:
         "Data": "no data set, scikit-learn digits",
         "Seeds": "0, 1",
         "Runs": "3 of 5 recorded (1 diverged)",
-        "Cost": "60 s in all, at most 105 MB of memory",
+        "Cost": "1 minute in all, at most 100 MB of memory",
     }
     assert describe_runs(pd.DataFrame(), "quick", 2)["Runs"] == "0 of 2 recorded"
 

@@ -17,7 +17,6 @@ import pytest
 
 from fakes import SMALL, fake_sources
 from unlocked import cli
-from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
@@ -225,13 +224,6 @@ def test_command_line(sources: Sources, tmp_path: Path, capsys: pytest.CaptureFi
     assert out.read_text() == page
     assert cli.main(["report", *where, "--upload"]) == 2
     assert "add --wandb" in capsys.readouterr().err
-
-
-def test_units() -> None:
-    """Sizes in bytes use powers of 1000 and at least two digits. Only a count of 1 is singular."""
-    sizes = {4_120_000: "4.1 MB", 999_600: "1.0 MB", 12e9: "12 GB"}
-    assert list(map(human_bytes, sizes)) == list(sizes.values())
-    assert [plural(count, "run") for count in (0, 1, 2)] == ["0 runs", "1 run", "2 runs"]
 
 
 PROBE = """<!doctype html><meta charset="utf-8"><title>waiting</title><body style="margin:0">

@@ -93,7 +93,7 @@ def summarise(values: Sequence[float], log: bool, signs: bool = False) -> Effect
     return Effect(back(center), low, high, count, log=log, error=error, freedom=count - 1, seeds=tuple(values))
 
 
-def holm(chances: Sequence[float]) -> list[float]:
+def adjust_by_holm(chances: Sequence[float]) -> list[float]:
     """Adjust the p-values of several tests with Holm's method (1979).
 
     This limits the probability that any of the tests is significant by chance.
@@ -122,7 +122,9 @@ def power_of_equivalence(margin: float, deviation: float, seeds: int) -> float:
     return max(0.0, 2 * power(margin, deviation, seeds) - 1)
 
 
-def seeds_for(distance: float, deviation: float, test: Callable[[float, float, int], float] = power) -> int | None:
+def count_needed_seeds(
+    distance: float, deviation: float, test: Callable[[float, float, int], float] = power
+) -> int | None:
     """Return the smallest number of seeds that gives a test the power `POWER`.
 
     The result is None if `MOST` seeds are too few, or if `distance` is not positive.
@@ -131,6 +133,6 @@ def seeds_for(distance: float, deviation: float, test: Callable[[float, float, i
     return next(wanted, None) if distance > 0 else None
 
 
-def detectable(deviation: float, seeds: int) -> float:
+def smallest_detectable_effect(deviation: float, seeds: int) -> float:
     """Return the smallest distance from the threshold at which the one-sided test has the power `POWER`."""
     return float(scipy.optimize.brentq(lambda distance: power(distance, deviation, seeds) - POWER, 0, 100 * deviation))
