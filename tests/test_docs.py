@@ -94,13 +94,19 @@ def test_the_commands_of_the_page_and_the_gallery(tmp_path):
     assert cli.main(["report", "--scale", "photographs", "--out", str(page)]) == 0
     text = html.unescape(page.read_text()) + (ROOT / "docs" / "gallery.md").read_text()
     calls = {}
+    selections = {}
     for line in re.findall(r"python3 reproduce\.py ([^<`\n]*)", text):
-        if cli.insert_reproduce(words := shlex.split(line)) == words:
+        if cells := re.match(r"(--config scale=\w+) cells='(.*)'( again=true)?", line):
+            selections.setdefault(cells[1] + (cells[3] or ""), []).append(cells[2])
+        elif cli.insert_reproduce(words := shlex.split(line)) == words:
             cli.parser().parse_args(words)
         else:
             targets, _, settings = line.partition("--config")
             calls.setdefault((settings, "check" in words), set()).update({*targets.split()} - {"TARGET"})
     assert calls
+    assert selections
+    for number, (settings, cells) in enumerate(selections.items()):
+        plan_call([*settings.split(), f"cells={';'.join(cells[::25])}"], tmp_path / f"cells{number}")
     for number, ((settings, _), targets) in enumerate(calls.items()):
         plan_call([*targets, "--config", *shlex.split(settings)], tmp_path / str(number))
 

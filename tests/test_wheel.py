@@ -16,7 +16,6 @@ import yaml
 
 from unlocked import cli
 from unlocked.planning.config import ROOT
-from unlocked.planning.plan import Plan
 
 NEEDED = {"torch", "numpy", "networkx"}
 # Runs with only the wheel on the path, and cannot import libraries that only the artifact needs.
@@ -161,8 +160,7 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
     assert done.returncode == 0, done.stderr
     page = (tmp_path / "results/reduced/report.html").read_text()
     assert "shipped with this version" in page
-    built = len(list((ROOT / "paper_figures" / "reduced").glob("*/*.json")))
-    assert f"{built} of {len(Plan('reduced').items)} figures and tables" in page
+    assert all(f'download="{scale}-acid-figure_1.csv"' in page for scale in ("photographs", "reduced"))
     assert {path.name for path in tmp_path.iterdir()} <= {"results", "paper_figures", "again", ".snakemake"}
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from unlocked._utils import paths
 from unlocked._utils.units import format_fraction, join_words, plural
 from unlocked.analysis import claims, statistics
 from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
@@ -168,15 +169,16 @@ def list_scales(sources: Sources) -> list[Sources]:
     """
     plan = sources.plan
     runtime = {key: value for key, value in plan.runtime.items() if key != "compare"}
+    shipped = paths.writable_path(FIGURES)  # commands must not write into an installed package
     scales = []
     for name in dict.fromkeys([*(setup.scale for setup in _list_setups()), *scale_names(), plan.scale.name]):
         is_built = sources.found(name).is_dir()
         if name == plan.scale.name and not plan.overrides:
-            scales.append(sources if is_built or name not in SHIPPED_SCALES else replace(sources, figures=FIGURES))
+            scales.append(sources if is_built or name not in SHIPPED_SCALES else replace(sources, figures=shipped))
         elif is_built and name != plan.scale.name:
             scales.append(Sources(plan_scale(name, **runtime), sources.results, sources.figures))
         elif name in SHIPPED_SCALES:
-            scales.append(Sources(plan_scale(name, **runtime), sources.results, FIGURES))
+            scales.append(Sources(plan_scale(name, **runtime), sources.results, shipped))
     return [*scales, sources] if plan.overrides else scales
 
 

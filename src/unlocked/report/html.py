@@ -17,6 +17,7 @@ from unlocked.items.cell import TableCell
 from unlocked.items.comparison import format_ours
 from unlocked.items.frames import Frames
 from unlocked.items.output import write_text
+from unlocked.items.table import ADDED
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import Item
 from unlocked.planning.selection import Selected
@@ -34,14 +35,21 @@ def _describe_version(item: Item, sources: Sources, built: dict[str, Any] | None
     """Return an item as one scale has it, with its size, its files and the command that trains it."""
     stem = sources.find_stem(item)
     files = {label: path for label, suffix in DOWNLOADS.items() if (path := stem.with_suffix(suffix)).is_file()}
+    begun = sources.catalogue.known.intersection(item.runs)
     return {
         "scale": sources.plan.scale.name,
         "built": built,
-        "size": describe_size([name for name in item.runs if name in sources.catalogue.known], sources),
+        "size": describe_size(sorted(begun) or item.possible_runs, sources),
         "downloads": {label: path for label, path in files.items() if path.stat().st_size <= LARGEST_DOWNLOAD},
         "command": sources.command(item.name, item.runs),
         "time": sources.time_runs(item.runs),
     }
+
+
+def _has_additions(built: Mapping[str, Any]) -> bool:
+    """Return whether a built item shows a user's methods. Their runs are planned only with the setting `compare`."""
+    notes = built["table"].notes if built["table"] else ()
+    return any(ADDED in text for text in (built["caption"], *notes))
 
 
 def _list_versions(name: str, scales: Sequence[Sources], asked_for: Sources) -> list[dict[str, Any]]:
@@ -51,7 +59,7 @@ def _list_versions(name: str, scales: Sequence[Sources], asked_for: Sources) -> 
         item = sources.plan.items[name]
         built = sources.read_built(item)
         is_repeated = bool(versions) and not item.possible_runs  # what needs no runs is the same at every scale
-        if built and gallery.has_results(item, sources) and not is_repeated:
+        if built and not is_repeated and (gallery.has_results(item, sources) or _has_additions(built)):
             versions.append(_describe_version(item, sources, built) | {"is_asked_for": sources is asked_for})
     return versions or [_describe_version(asked_for.plan.items[name], asked_for, None)]
 
