@@ -1,6 +1,6 @@
 """Checks what is registered, such as graphs, guesses and models, and remembers which of it is a user's.
 
-`name_of` is for functions that are registered under their own names, `check` for everything else. Both raise a
+`check_function` is for functions that are registered under their own names, `check` for everything else. Both raise a
 `SettingError` that names the kind, the name and the first problem.
 """
 
@@ -52,7 +52,7 @@ def check(kind: str, name: str, taken: Container[str], *problems: tuple[object, 
     ORIGINS[kind, name] = _find_caller()
 
 
-def name_of(kind: str, function: Callable[..., Any], taken: Container[str], parameters: tuple[str, ...]) -> str:
+def check_function(kind: str, function: Callable[..., Any], taken: Container[str], parameters: tuple[str, ...]) -> str:
     """Check a function and return its name. It must have a docstring and exactly these `parameters`.
 
     Unused parameters may begin with an underscore.

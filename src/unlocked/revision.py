@@ -38,7 +38,7 @@ loaded_sources = functools.cache(hash_sources)  # as they were when this process
 
 
 def select_paper(sources: Mapping[str, str], paper: str) -> dict[str, str]:
-    """Return the files without those that only other papers use."""
+    """Return the checksums of the files that this paper uses: its own and the shared ones."""
     others = {folder for key, folders in _FOLDERS_OF_PAPER.items() if key != paper for folder in folders}
     return {path: checksum for path, checksum in sources.items() if others.isdisjoint(path.split("/"))}
 

@@ -162,7 +162,7 @@ class Spec:
         Integers and whole floats are converted to each other, and numbers to text. Text such as `5e-2` is converted to
         a number, because YAML reads it as text.
         """
-        if self.kind in (int, float) and type(value) is str and re.fullmatch(NUMBER, value):
+        if self.kind in (int, float) and type(value) is str and re.fullmatch(EXPONENT_NUMBER, value):
             value = float(value)
         if self.kind is str and type(value) in (int, float):
             return str(value)
@@ -182,7 +182,7 @@ class Spec:
         return f"{singular} or null" if self.optional else singular
 
 
-NUMBER = r"[-+]?(\d+\.?\d*|\.\d+)[eE][-+]?\d+"  # numbers with an exponent
+EXPONENT_NUMBER = r"[-+]?(\d+\.?\d*|\.\d+)[eE][-+]?\d+"  # numbers with an exponent
 TYPE_NAMES = {
     int: ("a whole number", "whole numbers"),
     float: ("a finite number", "numbers"),

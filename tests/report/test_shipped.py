@@ -47,7 +47,7 @@ def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     with_history = {name for name, one in own.mirrored.items() if len(one.history)}
     listed = read_runs(own.table_of_runs)["history"].filter(own.plan.runs)
     assert with_history == {*listed.index}
-    marks = Counter(sync.mark(one, own) for one in own.mirrored.values())
+    marks = Counter(sync.choose_history_tag(one, own) for one in own.mirrored.values())
     first = [*own.finished, *own.load_unfinished(own.plan.runs)]
     assert marks == Counter({"": len(first), "history:retrained": len(own.retrained)})
     digests = {one.run_id: runs_table.digest(one.history) for one in first}

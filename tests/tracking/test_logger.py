@@ -252,7 +252,9 @@ def test_a_run_that_was_deleted_while_it_was_stopped(
     with pytest.raises(Interrupted):
         train_here(run, results, data_of(run), StopAfter(3))
     server.delete_runs()
-    monkeypatch.setattr(logger, "OWN", logger.OWN | {"init_timeout": 10})  # until then, W&B's client tries again
+    monkeypatch.setattr(
+        logger, "BASE_SETTINGS", logger.BASE_SETTINGS | {"init_timeout": 10}
+    )  # until then, W&B's client tries again
     one = train_here(run, results, data_of(run))
     assert [steps(own) for own in server.runs.values()] == [one.series("test_loss")["step"].tolist()]
 

@@ -35,7 +35,7 @@ from unlocked.papers.acid import cluster
 from unlocked.papers.acid.items.methods import chi
 from unlocked.papers.acid.items.paper_tables import count_accelerated, count_synchronous
 from unlocked.papers.run import Run
-from unlocked.registry import name_of
+from unlocked.registry import check_function
 from unlocked.settings import build, flatten
 
 SLACK = 1.02  # factor on the lowest loss that both of two runs reach
@@ -161,7 +161,7 @@ def statistic(*, paired: bool = True, log: bool = False) -> Callable[[Function],
 
     def register(function: Function) -> Function:
         _, *arguments = inspect.signature(function).parameters or [""]
-        name = name_of("statistic", function, STATISTICS, ("evidence", *arguments))
+        name = check_function("statistic", function, STATISTICS, ("evidence", *arguments))
         of_all = functools.update_wrapper(partial(summarise_over_seeds, function, log), function)
         STATISTICS[name] = of_all if paired else function
         return function

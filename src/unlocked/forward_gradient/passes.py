@@ -23,7 +23,7 @@ from unlocked.errors import SettingError
 from unlocked.forward_gradient.checkpoints import never_reentrant
 from unlocked.forward_gradient.precision import Bfloat16Backward
 from unlocked.vision.blocks import ResidualBlock
-from unlocked.vision.pooling import Quarters
+from unlocked.vision.pooling import Pool2x2
 from unlocked.vision.predsim import Predsim
 
 Loss = Callable[[Tensor, Any], Tensor]  # (logits, labels) -> mean loss over the batch, a scalar
@@ -33,7 +33,7 @@ CHECKED: WeakSet[nn.Module] = WeakSet()  # modules that `check_no_foreign_leaves
 # Layers that leave their inputs as they are, and whose outputs are new tensors
 NOT_IN_PLACE = (
     *(nn.Linear, nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.Embedding, nn.AdaptiveAvgPool2d, nn.MaxPool2d, ResidualBlock),
-    *(nn.BatchNorm1d, nn.BatchNorm2d, nn.GroupNorm, nn.LayerNorm, nn.Tanh, nn.GELU, Quarters),
+    *(nn.BatchNorm1d, nn.BatchNorm2d, nn.GroupNorm, nn.LayerNorm, nn.Tanh, nn.GELU, Pool2x2),
 )
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from unlocked import seeding
-from unlocked.registry import name_of
+from unlocked.registry import check_function
 from unlocked.settings import Settings, setting
 
 
@@ -85,7 +85,7 @@ def law(function: Law) -> Law:
     Raises:
         SettingError: If the name is taken or invalid, the docstring is missing, or the parameters differ.
     """
-    LAWS[name_of("law", function, LAWS, ("clock", "draws", "count"))] = function
+    LAWS[check_function("law", function, LAWS, ("clock", "draws", "count"))] = function
     return function
 
 

@@ -70,21 +70,23 @@ class Disagreement:
     def _measure_worker(self, mean: Tensor, vector: Tensor, slopes: Sequence[tuple[Tensor, Tensor, Tensor]]) -> Tensor:
         """Return one worker's loss and half of its `d^T H d` and `d^T G d`, as the mean over batches; float64 (3,)."""
         total = torch.zeros(3, dtype=torch.float64)
-        away = vector - mean
+        offset = vector - mean
         for (images, labels), (at, _, gradient) in zip(self.batches, slopes, strict=True):
             logits = self.logits(images)
             with torch.no_grad():
                 loss = cross_entropy(logits(vector), labels)
-                logits, moved = jvp(logits, (mean,), (away,))
-            (product,) = torch.autograd.grad(gradient, at, away, retain_graph=True)  # H d
-            total += torch.stack([loss, product @ away / 2, gauss_newton_form(logits, moved) / 2]).double().cpu()
+                logits, logit_change = jvp(logits, (mean,), (offset,))
+            (product,) = torch.autograd.grad(gradient, at, offset, retain_graph=True)  # H d
+            total += (
+                torch.stack([loss, product @ offset / 2, gauss_newton_form(logits, logit_change) / 2]).double().cpu()
+            )
         return total / len(self.batches)
 
 
-def gauss_newton_form(logits: Tensor, moved: Tensor) -> Tensor:
-    """Return `d^T G d`: the mean over samples of the variance of `moved` under the predicted probabilities.
+def gauss_newton_form(logits: Tensor, logit_change: Tensor) -> Tensor:
+    """Return `d^T G d`: the mean over samples of the variance of `logit_change` under the predicted probabilities.
 
-    `moved` (B, classes) is J d, where J is the Jacobian of the logits `logits` (B, classes).
+    `logit_change` (B, classes) is J d, where J is the Jacobian of the logits `logits` (B, classes).
     """
     probability = logits.softmax(1)
-    return ((probability * moved.square()).sum(1) - (probability * moved).sum(1).square()).mean()
+    return ((probability * logit_change.square()).sum(1) - (probability * logit_change).sum(1).square()).mean()

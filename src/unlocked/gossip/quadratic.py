@@ -43,7 +43,7 @@ class Quadratic(GradientSource):
         return self._blocks[worker][1][position]
 
     def stacked(self, workers: list[int], steps: list[int], vectors: Tensor) -> tuple[Tensor, Tensor]:
-        drawn = np.stack([self._noise(*who) for who in zip(workers, steps, strict=True)])
-        away = vectors - self.b[workers]
-        pull = self.a * away
-        return pull + torch.from_numpy(self.noise * drawn), (pull * away).sum(1) / 2
+        drawn = np.stack([self._noise(*request) for request in zip(workers, steps, strict=True)])
+        offsets = vectors - self.b[workers]
+        gradients = self.a * offsets
+        return gradients + torch.from_numpy(self.noise * drawn), (gradients * offsets).sum(1) / 2

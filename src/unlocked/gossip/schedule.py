@@ -211,8 +211,8 @@ def availability(
 
     def look(time: float, *workers: int) -> None:
         for worker in workers:
-            willing = owed[worker] and not busy[worker]
-            if willing and (partner := matchmaker.partner_of(worker)) is not None:
+            is_available = owed[worker] and not busy[worker]
+            if is_available and (partner := matchmaker.partner_of(worker)) is not None:
                 busy[worker] = busy[partner] = True
                 heapq.heappush(running, (time + message, ties.random(), worker, partner))
 

@@ -201,9 +201,9 @@ def consensus(engine: Engine, time: float) -> tuple[Tensor, dict[str, float]]:
     """
     names = ("", "_auxiliary", "_stored") if engine.constants.momentum else ("",)
     count = len(engine.x)
-    long = torch.float64
-    means = [torch.zeros_like(engine.x[0], dtype=long) for _ in names]
-    totals = [torch.zeros((), dtype=long, device=engine.x.device) for _ in names]
+    dtype = torch.float64
+    means = [torch.zeros_like(engine.x[0], dtype=dtype) for _ in names]
+    totals = [torch.zeros((), dtype=dtype, device=engine.x.device) for _ in names]
 
     def workers() -> Iterator[tuple[Tensor, ...]]:
         return ((*engine.now(worker, time), engine.x[worker]) for worker in range(count))

@@ -19,7 +19,7 @@ import numpy as np
 
 from unlocked import seeding
 from unlocked.errors import SettingError, choose
-from unlocked.registry import ORIGINS, name_of, require, set_look
+from unlocked.registry import ORIGINS, check_function, require, set_look
 
 Build = Callable[[int, int], nx.Graph]  # (workers, seed); the seed matters for random graphs only
 
@@ -54,7 +54,7 @@ def graph(
     """
 
     def register(function: Build) -> Build:
-        name = name_of("graph", function, GRAPHS, ("workers", "seed"))
+        name = check_function("graph", function, GRAPHS, ("workers", "seed"))
         smallest = function(least, 0)
         if sorted(smallest) != list(range(least)) or not nx.is_connected(smallest):
             raise SettingError("graph", name, f"with {least} workers must be connected and over 0..{least - 1}")

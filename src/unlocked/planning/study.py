@@ -21,7 +21,7 @@ from unlocked.planning.item import Planned
 from unlocked.planning.schema import expand_grid
 from unlocked.planning.selection import Selected, parse_words, select_cells
 from unlocked.planning.yaml_reader import read_yaml
-from unlocked.settings import NUMBER, Settings, build, flatten, inside, setting
+from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, inside, setting
 
 
 @dataclass(frozen=True)
@@ -151,7 +151,7 @@ def _read_grid(entry: str, grid: Mapping[str, Any]) -> dict[str, list[Any]]:
     for key, values in flatten(grid).items():
         if not (isinstance(values, list) and values) or any(isinstance(value, list | dict) for value in values):
             raise SettingError(f"{entry}.{key}", values, "must be a list of numbers or names")
-        lists[key] = [float(value) if re.fullmatch(NUMBER, str(value)) else value for value in values]
+        lists[key] = [float(value) if re.fullmatch(EXPONENT_NUMBER, str(value)) else value for value in values]
         if len({*lists[key]}) < len(values):
             raise SettingError(f"{entry}.{key}", values, "must have each value once")
     return lists

@@ -18,7 +18,7 @@ from unlocked.planning import shipped_files
 from unlocked.report.sources import read_runs
 from unlocked.settings import flatten
 from unlocked.store import archive
-from unlocked.store.checkpoints import BESIDE
+from unlocked.store.checkpoints import COMPARISON_PHRASE
 from unlocked.store.record import Record, to_frames
 from unlocked.vision.networks import NETWORKS
 
@@ -98,10 +98,10 @@ class Commentary:
             return []
         points = pair_points(pd.DataFrame(rows), self.run)
         latest = points[points["step"] > self.told].drop_duplicates("curve", keep="last")
-        lines = [f"{BESIDE} step {step}: {format_points(part)}" for step, part in latest.groupby("step")]
+        lines = [f"{COMPARISON_PHRASE} step {step}: {format_points(part)}" for step, part in latest.groupby("step")]
         self.told = step
         distances = curve_distances.measure_distances(points)
         is_off = latest["seeds"].notna().any() and curve_distances.judge_run(distances) == DIFFERS
         if is_off or step == published_curves.EPOCH:
-            lines.append(f"{BESIDE} so far it {state_verdict(distances)}")
+            lines.append(f"{COMPARISON_PHRASE} so far it {state_verdict(distances)}")
         return lines

@@ -183,16 +183,16 @@ class Catalogue:
         The time to decode images depends on the size of this machine's copies. So runs that do it count only for
         each other, and shipped ones not at all.
         """
-        alike = {
+        similar = {
             name: run
             for name, run in self.runs.items()
             if (run.paper, run.device, bool(run.decoding_seconds(1))) == (paper, device, decodes)
         }
         timed = [
-            pair for name in sorted(self.recorded & alike.keys()) for pair in self._read_local_timing(name, threads)
+            pair for name in sorted(self.recorded & similar.keys()) for pair in self._read_local_timing(name, threads)
         ]
         if not timed and device == "cpu" and not decodes:
-            timed = [(run, self.packed[name]) for name, run in alike.items() if self.packed.get(name)]
+            timed = [(run, self.packed[name]) for name, run in similar.items() if self.packed.get(name)]
         estimated = sum(run.estimate().seconds for run, _ in timed)
         return sum(seconds for _, seconds in timed) / estimated if estimated else 1.0
 

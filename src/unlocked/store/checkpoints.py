@@ -27,9 +27,9 @@ from unlocked.store import images, integrity, migrations
 PARTIAL = ".partial"
 KEPT = ".kept"
 TEMPORARY_NAME = "checkpoint.new"  # one that is being written or deleted
-RESTARTS = "does not continue"  # in every line about a checkpoint that is not used
-BESIDE = "ours (published),"  # in every line that compares a training with the paper's curves
-CUT_SHORT = "reached the deadline in an evaluation"
+RESTART_PHRASE = "does not continue"  # in every line about a checkpoint that is not used
+COMPARISON_PHRASE = "ours (published),"  # in every line that compares a training with the paper's curves
+DEADLINE_PHRASE = "reached the deadline in an evaluation"
 
 
 @dataclass(frozen=True)
@@ -135,10 +135,12 @@ def discard_checkpoints(working: Path, but: Path | None = None) -> None:
     spared = (but, locate_progress(but)) if but else ()
     for path in (*working.glob(TEMPORARY_NAME), *working.glob("checkpoint-*"), *working.glob("progress-*")):
         if path not in spared:
-            gone = path.replace(working / TEMPORARY_NAME)  # so that a kill leaves no empty checkpoint
-            if gone.is_file() and not gone.is_symlink() and gone.stat().st_nlink == 1:  # else a backup shares it
-                os.truncate(gone, 0)
-            gone.unlink()
+            renamed = path.replace(working / TEMPORARY_NAME)  # so that a kill leaves no empty checkpoint
+            if (
+                renamed.is_file() and not renamed.is_symlink() and renamed.stat().st_nlink == 1
+            ):  # else a backup shares it
+                os.truncate(renamed, 0)
+            renamed.unlink()
 
 
 def explain_unused(saved: Saved, run: Run, other_images: bool = False) -> str:
@@ -151,8 +153,9 @@ def explain_unused(saved: Saved, run: Run, other_images: bool = False) -> str:
         reason = "other code"
         commit = provenance["commit"]
         advice = f"add reuse=same_config, or check out commit {commit[:8]}" if commit else "add reuse=same_config"
+    progress = describe_progress(run, saved.gradients)
     return (
-        f"{run.id} {RESTARTS} its checkpoint ({describe_progress(run, saved.gradients)}), which is from {reason} and "
+        f"{run.id} {RESTART_PHRASE} its checkpoint ({progress}), which is from {reason} and "
         f"is kept in {saved.path.parent.with_suffix(KEPT)}. To go on with it, {advice}"
     )
 

@@ -34,7 +34,7 @@ THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes 
 SECONDS_TO_UPLOAD = 120  # time limit at the end of a run
 UPLOAD_COMMAND = "unlocked report --wandb --upload"
 # Settings of W&B. Listing the installed packages would take 0.2 s per run.
-OWN = {"x_save_requirements": False, "console": "off", "silent": True}
+BASE_SETTINGS = {"x_save_requirements": False, "console": "off", "silent": True}
 TAGGED_SETTINGS = ("method", "target", "guess")  # settings that become tags
 MODES = {"": Runtime.wandb, "run": "online", "shared": "online", "dryrun": "offline"}  # for other values of WANDB_MODE
 TRUE_WORDS = ("true", "1", "yes", "on")
@@ -231,7 +231,9 @@ def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **opt
         tags=tags,
         config=settings,
         reinit="create_new",  # allows several W&B runs at once
-        settings=wandb.Settings(finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN, **wandb_settings),
+        settings=wandb.Settings(
+            finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS, **wandb_settings
+        ),
         **destination(run.runtime.wandb_project, run.runtime.wandb_entity) | options,
     )
     axis = "epoch" if "epochs" in settings.get("optim", {}) else "virtual_time"

@@ -166,7 +166,7 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
 
 def list_caveats(item: Item, sources: Sources) -> list[str]:
     """Return sentences on the runs that an item's panels leave out, or show differently from its figure or table."""
-    marks = Counter(sync.mark(record, sources) for record in list_shown_runs(item, sources))
+    marks = Counter(sync.choose_history_tag(record, sources) for record in list_shown_runs(item, sources))
     sentences = [
         f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
         for mark, note in sync.NOTES.items()

@@ -13,7 +13,7 @@ from unlocked.planning import shipped_files
 from unlocked.report import overview
 from unlocked.report.sources import METRICS, Sources, describe_item
 from unlocked.tracking import sync
-from unlocked.tracking.logger import LONGEST_NAME, OWN, SECONDS_TO_UPLOAD, fit_name, fit_tag, list_ids
+from unlocked.tracking.logger import BASE_SETTINGS, LONGEST_NAME, SECONDS_TO_UPLOAD, fit_name, fit_tag, list_ids
 
 VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
@@ -44,7 +44,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
         tags=["summary", fit_tag(f"scale:{scale}")],
         resume="allow" if name in there else None,
         settings=wandb.Settings(
-            x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **OWN
+            x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS
         ),
     )
     shown = [describe_item(item, sources) for item in sources.plan.items.values()]

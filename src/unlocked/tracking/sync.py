@@ -49,7 +49,7 @@ class RemoteRun:
         return self.has_ended and self.status == record.summary["status"]
 
 
-def mark(record: Record, sources: Sources) -> str:
+def choose_history_tag(record: Record, sources: Sources) -> str:
     """Return the tag of a run that was shipped without its history, and an empty string for other runs."""
     if record.run_id in sources.retrained:
         return RETRAINED
@@ -60,7 +60,7 @@ def replay(record: Record, sources: Sources, **options: Any) -> Path:
     """Write a record as a W&B run, and return the folder of W&B's files. `options` are arguments of `wandb.init`."""
     tags = logger.list_tags(record.run, sources.plan.items_of(record.run_id), record.summary["provenance"]["commit"])
     notes = f"This run {record.describe_restarts()}." if record.restarts else None
-    if tag := mark(record, sources):
+    if tag := choose_history_tag(record, sources):
         tags.append(tag)
         notes = NOTES[tag]
     opened = logger.open_run(record.run, tags, REPLAY_SETTINGS, notes=notes, **options)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from unlocked._utils.console import say
 from unlocked.papers.base import Training
 from unlocked.planning.shipped_files import UNFINISHED
-from unlocked.store.checkpoints import CUT_SHORT
+from unlocked.store.checkpoints import DEADLINE_PHRASE
 from unlocked.store.weights import save_weights
 from unlocked.training.checkpoint import Checkpoint
 from unlocked.training.pause import GRACE_SECONDS, Overdue, Pause
@@ -35,7 +35,7 @@ def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> No
     try:
         status = loop.train()
     except Overdue:
-        say(f"{recorder.run.id} {CUT_SHORT}, which the next call repeats")
+        say(f"{recorder.run.id} {DEADLINE_PHRASE}, which the next call repeats")
         status = UNFINISHED
     if status == UNFINISHED:
         recorder.pause()

@@ -45,14 +45,16 @@ class Stop:
     deadline: float | None = None  # the `time.time()` at which trainings pause
 
     def __enter__(self) -> Stop:
-        self._before = {number: signal.signal(number, self._request) for number in (signal.SIGTERM, signal.SIGINT)}
+        self._before = {
+            number: signal.signal(number, self._handle_signal) for number in (signal.SIGTERM, signal.SIGINT)
+        }
         return self
 
     def __exit__(self, *exception: object) -> None:
         for number, handler in self._before.items():
             signal.signal(number, handler)
 
-    def _request(self, number: int, frame: FrameType | None) -> None:
+    def _handle_signal(self, number: int, frame: FrameType | None) -> None:
         if self.requested is not None:  # second request: stop without waiting for the checkpoint
             raise KeyboardInterrupt
         self.requested = number

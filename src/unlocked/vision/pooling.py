@@ -6,7 +6,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 
-class Quarters(nn.AdaptiveAvgPool2d):
+class Pool2x2(nn.AdaptiveAvgPool2d):
     """Average pooling to 2×2. Outputs and gradients have the bits of its base class."""
 
     def __init__(self) -> None:
@@ -25,4 +25,4 @@ def speed_up_pooling_(net: nn.Module) -> None:
     for parent in [*net.modules()]:
         for name, layer in [*parent.named_children()]:
             if type(layer) is nn.AdaptiveAvgPool2d and layer.output_size == 2:
-                parent.add_module(name, Quarters())
+                parent.add_module(name, Pool2x2())

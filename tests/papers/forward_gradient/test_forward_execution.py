@@ -15,7 +15,7 @@ from papers.forward_gradient.runs import advance, fresh, parameters
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import Method, estimate
 from unlocked.vision import auxiliary
-from unlocked.vision.pooling import Quarters, speed_up_pooling_
+from unlocked.vision.pooling import Pool2x2, speed_up_pooling_
 
 # Relative errors of all gradients concatenated. On this net backpropagation in bfloat16, which has 8 bits of precision,
 # has itself an error of 0.09. After two steps on batches of 16, where BatchNorm amplifies errors, the changes of the
@@ -113,12 +113,12 @@ def test_the_faster_pooling_keeps_every_bit(channels, sides):
 
     expected = compute()
     speed_up_pooling_(head)
-    assert isinstance(head[1], Quarters)
+    assert isinstance(head[1], Pool2x2)
     torch.testing.assert_close(compute(), expected, rtol=0, atol=0)
 
 
 @pytest.mark.parametrize("size", [1, 2, 4])
 def test_a_layer_may_change_the_pooled_maps_in_place(size):
     maps = -torch.ones(2, 3, size, size)
-    assert not Quarters()(maps).relu_().any()
+    assert not Pool2x2()(maps).relu_().any()
     assert (maps == -1).all()

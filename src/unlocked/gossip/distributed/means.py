@@ -60,17 +60,17 @@ class Verdict:
 def compare_tensors(described: Sequence[Mapping[str, Description]]) -> tuple[list[str], list[str]]:
     """Return the names of the tensors that differ between workers: those that can be made equal, and the others.
 
-    If a tensor differs in shape, as a cache may, the other tensors of its module may belong to it and stay as well.
+    If a tensor differs in shape, as a cache may, no tensor of its module is made equal, as they may belong together.
     """
     versions = {name: [of_worker.get(name) for of_worker in described] for of_worker in described for name in of_worker}
     differing = {name: copies for name, copies in versions.items() if any(copy != copies[0] for copy in copies)}
-    uneven = {
+    mismatched_modules = {
         name.rpartition(".")[0] for name, copies in differing.items() if len({copy and copy[0] for copy in copies}) > 1
     }
     shared = [
         name
         for name, copies in differing.items()
-        if name.rpartition(".")[0] not in uneven and all(copy and copy[2] for copy in copies)
+        if name.rpartition(".")[0] not in mismatched_modules and all(copy and copy[2] for copy in copies)
     ]
     return shared, sorted(differing.keys() - {*shared})
 
@@ -192,11 +192,11 @@ class Mean:
         if not self._askers:
             return
         layout = self._shown[min(self._askers)].layout
-        unlike = [rank for rank in self._members if self._shown[rank].layout != layout]
-        if unlike and self.sharing:
-            self._finish(Verdict(f"workers {min(self._askers)} and {min(unlike)} train different parameters"))
+        mismatched = [rank for rank in self._members if self._shown[rank].layout != layout]
+        if mismatched and self.sharing:
+            self._finish(Verdict(f"workers {min(self._askers)} and {min(mismatched)} train different parameters"))
             return
-        for rank in unlike:
+        for rank in mismatched:
             self._leave_out(rank, "it trains other parameters")
         for rank in [rank for rank in self._members if not self._shown[rank].counts]:
             self._absent[rank] = "its weights are not finite"

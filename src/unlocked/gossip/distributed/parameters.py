@@ -306,8 +306,8 @@ class ModelVectors(Vectors):
 
         This is the case without momentum and outer optimiser, as long as there was no averaging.
         """
-        rounded = self._narrow and self.moves
-        return self._moves_at_copy == self.moves and not (self.constants.momentum or rounded) and self.outer is None
+        is_rounded = self._narrow and self.moves
+        return self._moves_at_copy == self.moves and not (self.constants.momentum or is_rounded) and self.outer is None
 
     def _add_model_change(self, fresh: bool = False) -> None:
         """Add the model's change to x and x_tilde, and copy the new x to `read`. Unless `fresh`, mix them first."""

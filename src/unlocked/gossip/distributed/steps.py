@@ -152,12 +152,12 @@ class Steps:
         self.accept_change()
         if not self._guarded:
             self._guarded = True
-            around = [
+            wrappers = [
                 wrapper
                 for wrapper in find_ddp_wrappers(self._vectors.parameters)
                 if wrapper.process_group is not self._within
             ]
-            self._hooks += [wrapper.register_forward_pre_hook(refuse_ddp) for wrapper in around]
+            self._hooks += [wrapper.register_forward_pre_hook(refuse_ddp) for wrapper in wrappers]
 
     def _before_step(self, *_: object) -> None:
         if not self._inside:
@@ -167,8 +167,8 @@ class Steps:
         self._step_count += 1
         if not self._inside:
             used = [p for p in self._vectors.parameters if p.grad is not None]
-            least = min(used, key=Tensor.numel, default=None)
-            self._used_gradient = None if least is None else (least, least.grad, least.grad._version)
+            smallest = min(used, key=Tensor.numel, default=None)
+            self._used_gradient = None if smallest is None else (smallest, smallest.grad, smallest.grad._version)
             self._after()
 
     def _is_step_made(self) -> bool:

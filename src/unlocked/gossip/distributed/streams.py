@@ -103,7 +103,7 @@ class Stream:
         self._vectors = ledger.vectors
         self._sent_status: tuple[int, int] | None = None  # the status that was sent last
         self._peer_status = AWAY, 0
-        self._made = [0, 0]  # averagings on this connection that this worker asked for, and that the other one did
+        self._completed = [0, 0]  # averagings on this connection that this worker asked for, and that the other one did
         self._since = 0.0  # when the next of `due` was asked for
         self._distance = 0.0  # squared, so far
         self._sending = self._ended = False
@@ -148,7 +148,7 @@ class Stream:
                 self._abandon()
 
     def _status(self) -> tuple[int, int]:
-        return AWAY if self._owner.frozen else self._vectors.era, self._made[0] + self.due
+        return AWAY if self._owner.frozen else self._vectors.era, self._completed[0] + self.due
 
     def _send_all(self) -> None:
         try:
@@ -221,7 +221,7 @@ class Stream:
     def _complete(self, is_ours: bool) -> None:
         """Count an averaging. `is_ours`: whether this worker asked for it."""
         now = time.monotonic()
-        self._made[not is_ours] += 1
+        self._completed[not is_ours] += 1
         self._owner.completed(self._peer, self._distance, now - self._since if is_ours else None)
         self._distance = 0.0
         if is_ours:
@@ -277,10 +277,10 @@ class Offering(Stream):
 
     def _begin(self) -> bool:
         """Begin an averaging if one is due at either end; if at both, they take turns. Return whether one has begun."""
-        theirs = self._peer_status[1] > self._made[1]
-        if not (self.due or theirs):
+        is_due_at_peer = self._peer_status[1] > self._completed[1]
+        if not (self.due or is_due_at_peer):
             return False
-        self._is_ours = self._was_ours = bool(self.due) and not (theirs and self._was_ours)
+        self._is_ours = self._was_ours = bool(self.due) and not (is_due_at_peer and self._was_ours)
         if not self._ledger.todo:  # otherwise it is the rest of an averaging that a broken connection has left
             self._ledger.todo.extend(self._ledger.order)
         return True

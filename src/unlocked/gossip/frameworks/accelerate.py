@@ -83,7 +83,7 @@ class GossipAccelerator(Accelerator):
         self._restored = torch.load(path, map_location="cpu") if path.is_file() else None
 
     def _resume(self) -> None:
-        """Continue from the loaded state. After a step, a load means the very weights that were saved instead."""
+        """Give gossip its loaded state if it has made no step yet. Later, a load only replaces the model's weights."""
         if self._gossip is not None and not self._gossip.is_closed:
             if self._restored and not self._gossip.statistics()["steps"]:
                 self._gossip.load_state_dict(self._restored)

@@ -89,6 +89,7 @@ class AllReduceTraining:
 
     @property
     def gradients(self) -> int:
+        """The number of gradients so far, over all workers."""
         return self.done * self.run.workers
 
     def glance(self, gradients: int) -> Measurement:

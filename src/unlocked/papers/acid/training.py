@@ -53,8 +53,8 @@ def is_batched(run: Baseline, model: nn.Module, size: int) -> bool:
         return False
     if run.runtime.execution != "auto":
         return run.runtime.execution == "batched"
-    small = run.workers >= BATCHED_WORKERS and size <= BATCHED_PARAMETERS
-    return small and not has_batch_norm(model) and (to_chain(model) is not None or run.runtime.device != "cpu")
+    is_small = run.workers >= BATCHED_WORKERS and size <= BATCHED_PARAMETERS
+    return is_small and not has_batch_norm(model) and (to_chain(model) is not None or run.runtime.device != "cpu")
 
 
 def _draw_events(run: Baseline | AveragingBaseline, gradients: int, **options: Any) -> Schedule:
@@ -200,8 +200,8 @@ class StudyTraining(Simulated):
         mean, metrics = consensus(self.engine, time)
         metrics["distance_to_optimum"] = float(mean.square().sum())
         if isinstance(self.run, QuadraticBaseline) and self.run.evaluation.disagreement:
-            away = torch.stack([self.engine.now(i, time)[0] for i in range(self.run.workers)]) - mean
-            metrics["loss_difference"] = float((self.source.a * away.square()).sum(1).mean() / 2)
+            offsets = torch.stack([self.engine.now(i, time)[0] for i in range(self.run.workers)]) - mean
+            metrics["loss_difference"] = float((self.source.a * offsets.square()).sum(1).mean() / 2)
         if (loss := pop_mean_loss_(self.engine.losses)) is not None:
             metrics["train_loss"] = loss
         steps = self.engine.steps if self.events.gradients else self.engine.averagings

@@ -104,8 +104,10 @@ class EncodedImages:
         present, of_each = np.unique(part.classes, return_inverse=True)
         labels = [by_name.get(name, by_name.get(name.casefold())) for name in map(str, present)]
         if None in labels:
-            odd = present[labels.index(None)]
-            raise DataError(f"{self.folder}: the class {odd} has test images but none to train: add some, or rename it")
+            unknown = present[labels.index(None)]
+            raise DataError(
+                f"{self.folder}: the class {unknown} has test images but none to train: add some, or rename it"
+            )
         return np.array(labels, np.int64)[of_each]
 
 
@@ -154,8 +156,8 @@ class BenchmarkCopy(EncodedImages):
         """Return images and labels like any reader of a data set (`registry.Read`)."""
         self.check_files(verify)
         if untested := sorted({*range(len(self.names))}.difference(self.labels["test"].tolist())):
-            odd = self.names[untested[0]]
-            raise DataError(f"{self.folder}: train and val must hold the same classes; {odd} is in one only")
+            untested_name = self.names[untested[0]]
+            raise DataError(f"{self.folder}: train and val must hold the same classes; {untested_name} is in one only")
         return self._read_part("train"), self._read_part("test"), self.source, self.copies
 
     def _read_part(self, name: str) -> Part:

@@ -175,10 +175,10 @@ def find_pictures(folder: Path, tested: Sequence[str]) -> tuple[Encoded, Encoded
     if "train" not in parts or test is None:
         return None
     train = list_class_folders(parts["train"])
-    held = find_classified(parts[test]) or list_class_folders(parts[test])
-    if {*held.classes} == {"images"} != {*train.classes}:
+    test_set = find_classified(parts[test]) or list_class_folders(parts[test])
+    if {*test_set.classes} == {"images"} != {*train.classes}:
         raise DataError(f"{parts[test]}: images/ has images of unknown classes: val_annotations.txt is not beside it")
-    return (train, held) if len(train.files) and len(held.files) else None
+    return (train, test_set) if len(train.files) and len(test_set.files) else None
 
 
 def find_classified(folder: Path) -> Encoded | None:

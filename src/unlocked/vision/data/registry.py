@@ -152,7 +152,7 @@ def data_set(**about: Any) -> Callable[[Reader], Reader]:
     """
 
     def register(read: Reader) -> Reader:
-        name = registry.name_of("data set", read, DATASETS, ("root", "download", "verify"))
+        name = registry.check_function("data set", read, DATASETS, ("root", "download", "verify"))
         new = Description(name, read, **about)
         least = min(new.classes, new.channels, new.size, new.train, new.test)
         has_scale = len(new.std) == new.channels and all(std > 0 for std in new.std)
