@@ -240,7 +240,7 @@ def _complete(rows: pd.DataFrame) -> pd.DataFrame:
 
 
 def read_bounds(asked: str) -> tuple[float, float]:
-    """Return the `bounds` of a threshold that `threshold` has formatted."""
+    """Parse a threshold such as `< 1` or `0.8 to 1.25` into its lower and upper bound."""
     match asked.split():
         case ["<", high, *_]:
             return -math.inf, float(high)

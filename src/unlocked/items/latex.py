@@ -118,10 +118,12 @@ $notes
 def text(value: str) -> str:
     """Return a text with special characters escaped and symbols replaced by LaTeX commands."""
     pattern = "|".join([POWER, *map(re.escape, sorted(SYMBOLS, key=len, reverse=True)), r"[^\x00-\x7f]"])
-    return re.sub(pattern, lambda found: rf"\textsuperscript{{{found[1]}}}" if found[1] else _spell(found[0]), value)
+    return re.sub(
+        pattern, lambda found: rf"\textsuperscript{{{found[1]}}}" if found[1] else _spell_symbol(found[0]), value
+    )
 
 
-def _spell(symbol: str) -> str:
+def _spell_symbol(symbol: str) -> str:
     """Return LaTeX for a symbol. One that pdflatex cannot set without further packages becomes its code point."""
     if symbol in SYMBOLS:
         return SYMBOLS[symbol]

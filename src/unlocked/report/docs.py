@@ -105,7 +105,7 @@ def _read_text(path: Path) -> str:
     return path.read_text(encoding="utf-8") if path.is_file() else ""
 
 
-def _list_points(evidence: EvidenceTable) -> tuple[list[pd.DataFrame], str]:
+def _list_overview_points(evidence: EvidenceTable) -> tuple[list[pd.DataFrame], str]:
     """Return what the picture shows, and a checksum of it."""
     points = [overview.list_ring_points(evidence.scales[0]), overview.list_training_points(evidence.trainings)]
     return points, hashlib.sha256("".join(table.to_csv() for table in points).encode()).hexdigest()
@@ -121,7 +121,7 @@ def _is_drawn(checksum: str) -> bool:
 def list_stale(sources: Sources) -> list[Path]:
     """Return the files that do not match the shipped results."""
     evidence = gather_shipped(sources)
-    _, checksum = _list_points(evidence)
+    _, checksum = _list_overview_points(evidence)
     return [*_render_changed(evidence), *([] if _is_drawn(checksum) else [overview.PICTURE])]
 
 
@@ -129,7 +129,7 @@ def update_files(sources: Sources) -> list[Path]:
     """Update all files that are out of date; returns their paths."""
     evidence = gather_shipped(sources)
     written = [write_text(paths.writable_path(path), text) for path, text in _render_changed(evidence).items()]
-    points, checksum = _list_points(evidence)
+    points, checksum = _list_overview_points(evidence)
     if not _is_drawn(checksum):
         picture = paths.writable_path(overview.PICTURE)
         picture.parent.mkdir(parents=True, exist_ok=True)

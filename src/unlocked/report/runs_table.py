@@ -143,7 +143,7 @@ def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool, all_
 
 
 def _extend_table(sources: Sources, path: Path) -> None:
-    """Add the runs here to those that are packed with the scale's figures. A stale one replaces no result."""
+    """Add the local runs to the scale's table and pack. A stale local run does not replace a packed result."""
     plan = sources.plan
     catalogue = sources.catalogue
     if not sources.on_disk and (catalogue.list_tables() or list_folders(sources.results)):

@@ -26,9 +26,9 @@ from unlocked.papers.acid.items.methods import (
     choose_look_by_rate,
     color_of_size,
     has_lower_learning_rate,
+    list_colour_shades,
     look_up_reference,
     name_method,
-    shades,
 )
 from unlocked.vision import networks
 
@@ -59,7 +59,7 @@ def choose_look(label: str) -> Look:
         return choose_look(method) | {"label": label, "linestyle": (0, (1 + titles.index(title) % 5, 1, 1, 1))}
     strength = float(Fraction(label.removeprefix(WEAKER))) if label.startswith(WEAKER) else 1.0
     quarters = min(3, round(-math.log(strength, 4))) if strength < 1 else 0
-    return {"label": label, "color": shades("acid", 7)[(6, 3, 1, 0)[quarters]], "marker": MARKERS[quarters]}
+    return {"label": label, "color": list_colour_shades("acid", 7)[(6, 3, 1, 0)[quarters]], "marker": MARKERS[quarters]}
 
 
 def list_compared_methods(frames: Frames) -> dict[str, dict[str, Any]]:

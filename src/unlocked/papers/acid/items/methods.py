@@ -28,7 +28,7 @@ TIMES = {0.5: "half", 1.0: "", 2.0: "twice"}  # by communication rate: the word 
 DASHES = {0.5: ":", 1.0: "-", 2.0: "--"}
 
 
-def shades(method: str, count: int) -> list[Any]:
+def list_colour_shades(method: str, count: int) -> list[Any]:
     """Return `count` shades of a method's colour, from light to full."""
     colors = LinearSegmentedColormap.from_list(method, ["0.94", COLORS[method]])
     return [colors(part) for part in np.linspace(1, 0.4, count)[::-1]]
@@ -57,7 +57,7 @@ def choose_look_by_workers(workers: Sequence[int]) -> Callable[[str, int], dict[
     Larger numbers have darker shades. If there are several, many curves overlap: the baseline's are then dotted and
     on top, so that all stay visible.
     """
-    colors = {method: dict(zip(workers, shades(method, len(workers)), strict=True)) for method in NAMES}
+    colors = {method: dict(zip(workers, list_colour_shades(method, len(workers)), strict=True)) for method in NAMES}
     return lambda method, n: {
         "label": f"{NAMES[method]}, n = {n}",
         "color": colors[method][n],

@@ -101,7 +101,7 @@ def tabulate_averaging_shares(runs: pd.DataFrame) -> pd.DataFrame:
 
 
 def averagings_between_gradients(run: Mapping[str, Any]) -> np.ndarray:
-    """Count the gradients (k,) of a run that had 0, 1, ... averagings since their worker's previous gradient.
+    """Return a histogram of the number of averagings between two consecutive gradients of a worker.
 
     Real processes have recorded these counts; in virtual time, they are computed from the schedule.
     """
