@@ -56,7 +56,7 @@ def wheels(context: Context) -> Figure:
     """Training loss on the wheel."""
     figure, axis = style.new(1, 1)
     numbers = context.frames.curves(["train_loss"], ["method", "rate"])
-    draw_curves(numbers, [(axis, "train_loss", "epoch")], ["method", "rate"], at_rate)
+    draw_curves(numbers, [(axis, "train_loss", "epoch")], ["method", "rate"], choose_look_by_rate)
     return Figure(figure, numbers)
 ''',
     "src/unlocked/papers/forward_gradient/items/tables.py": '''

@@ -116,6 +116,7 @@ def test_without_the_extra_a_command_says_what_to_install(python: Callable) -> N
     hidden = "import sys; sys.modules |= dict.fromkeys(['yaml', 'pandas', 'snakemake', 'sklearn', 'psutil'])"
     call = "from unlocked import cli; [print(cli.main(line.split()), file=sys.stderr) for line in {0!r}]"
     words = {"data": "data digits", "train": "train my.yaml", "item": "item acid_figure_1", "evaluate": "evaluate run"}
+    words["study"] = "study my.yaml"
     lines = [words.get(action.__name__, action.__name__) for action in cli.COMMANDS if action is not cli.bench]
     done = python("-c", f"{hidden}; {call.format(lines)}")
     said = done.stderr.splitlines()
@@ -183,7 +184,7 @@ def test_the_page_on_own_methods_can_be_followed(short: bool, site: Path, tmp_pa
     environment["PYTHONPATH"] = str(site)
     done = subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    runs = [int(count) for count in re.findall(r"chosen: (\d+) runs", done.stderr)]
+    runs = [int(count) for count in re.findall(r"(\d+) runs to train", done.stderr)]
     assert runs == ([6] if short else [2, 2, 6])
     assert "cannot be checked" not in done.stderr
     assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == sum(runs)

@@ -109,7 +109,7 @@ def read_any_sources(arguments: argparse.Namespace) -> Sources:
 
 
 def note_kept(sources: Sources, path: Path) -> bool:
-    """Return whether `path`, a file of earlier results, exists. If so, print that it is used instead of run records."""
+    """Return whether a file of earlier results exists. If so, print that it is used in place of records."""
     if path.is_file():
         from unlocked.report.sources import origin
 

@@ -29,7 +29,7 @@ def progress(results, tmp_path):
     setup = read_setup({"results": str(results), "figures": str(tmp_path)})
     names = setup.plan.item("acid_figure_1").runs[:2]
     jobs = [*(Job("train", tmp_path / name, run=name) for name in names), Job("acid_figure_1", tmp_path / "log")]
-    dag = SimpleNamespace(needrun_jobs=lambda: jobs, finished=lambda job: job.is_finished)
+    dag = SimpleNamespace(jobs=jobs, needrun=lambda job: True, finished=lambda job: job.is_finished)
     workflow = SimpleNamespace(dag=dag, scheduler=SimpleNamespace(running={jobs[0]}, failed=set()))
     shown = Progress(workflow, setup, dict.fromkeys(names, 3600.0), is_brief=False)
     shown.ended.set()

@@ -5,6 +5,7 @@ import shlex
 import sys
 import time
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
 
@@ -30,8 +31,9 @@ with errors_as_one_line():
     from unlocked.papers import PAPERS
     from unlocked.planning.shipped_files import OWN
     from unlocked.planning.resources import estimate_job
+    from unlocked.store.catalogue import Catalogue
     from unlocked.workflow.check import CHECK
-    from unlocked.workflow.choice import GROUPS, can_use_threads, choose_work, list_items, list_waiting
+    from unlocked.workflow.choice import GROUPS, can_use_threads, choose_work, list_chosen_runs, list_items, list_waiting
     from unlocked.workflow.setup import read_setup
 
     SETUP = read_setup(config)
@@ -309,6 +311,19 @@ def list_table_of_runs():
     if not has_records or is_apart or SETUP.pauses or PLAN.only_shipped or "compare" in PLAN.runtime:
         return []
     return [str(SETUP.figures / SCALE / "runs.csv")]
+
+
+@cache
+def list_goals_after_tuning():
+    """Return the goals of the runs that the tuning of this call has chosen."""
+    setup = replace(SETUP, catalogue=Catalogue(PLAN, RESULTS, SETUP.figures))
+    names = [name for name in list_chosen_runs(setup) if name not in get_choice().runs]
+    return list_goals(names, choose_for(setup))
+
+
+def list_tuned_runs(wildcards):
+    checkpoints.tune.get()
+    return list_goals_after_tuning()
 
 
 def verbatim(value):

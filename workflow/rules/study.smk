@@ -1,24 +1,5 @@
 """A user's comparison of methods, which the setting `study` names (docs/studies.md)."""
 
-from dataclasses import replace
-
-from unlocked.store.catalogue import Catalogue
-from unlocked.workflow.choice import list_chosen_runs
-
-
-@cache
-def list_goals_after_tuning():
-    """Return the goals of the runs that the tuning of this call has chosen."""
-    setup = replace(SETUP, catalogue=Catalogue(PLAN, RESULTS, SETUP.figures))
-    names = [name for name in list_chosen_runs(setup) if name not in get_choice().runs]
-    return list_goals(names, choose_for(setup))
-
-
-def list_tuned_runs(wildcards):
-    checkpoints.tune.get()
-    return list_goals_after_tuning()
-
-
 if PLAN.study:
 
     checkpoint tune:

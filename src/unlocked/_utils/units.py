@@ -30,6 +30,6 @@ def plural(count: int, noun: str) -> str:
 
 
 def join_words(words: Iterable[str]) -> str:
-    """Return words as a list in a sentence: `a, b and c`."""
+    """Join words as in a sentence: `a, b and c`."""
     *others, last = words
     return f"{', '.join(others)} and {last}" if others else last

@@ -133,7 +133,7 @@ def combine_verdicts(verdicts: Iterable[str]) -> str:
 
 
 def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) -> tuple[Effect, str | None]:
-    """Return the effect of a part and None, or an empty effect and a verdict if it cannot be computed.
+    """Return a part's effect and None. If it cannot be computed, return an empty effect and the verdict.
 
     If some runs with `more_seeds` have no record, none of these seeds counts.
     """
@@ -233,7 +233,7 @@ def read(path: Path) -> pd.DataFrame:
 
 
 def _complete(rows: pd.DataFrame) -> pd.DataFrame:
-    """Return verdicts with all columns of `LATER`, and with their empty cells filled."""
+    """Add the columns of `LATER` to stored verdicts, and fill their empty cells."""
     later = rows.reindex(columns=list(LATER)).astype(object)
     filled = {name: later[name].where(later[name].notna() & (later[name] != ""), LATER[name]) for name in LATER}
     return rows.assign(**{name: column.astype(type(LATER[name])) for name, column in filled.items()})
@@ -299,7 +299,7 @@ def format_printed_verdict(part: Mapping[str, Any]) -> str:
 
 
 def caveats(parts: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return the limits that were run and are to be shown next to the claim's verdict."""
+    """Return the parts that show where a claim stops holding, if they were run."""
     return [part for part in parts if part["caveat"] and part["verdict"] != NOT_RUN]
 
 
@@ -325,7 +325,7 @@ def deciding_part(parts: list[dict[str, Any]]) -> dict[str, Any]:
 
 
 def describe_so_far(parts: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return the part that decided a claim.
+    """Describe the part that decided a claim.
 
     If the claim has no verdict yet because parts were not run, those that were run decide, and `in_part` is set.
     """

@@ -39,7 +39,7 @@ def table(all_claims: Mapping[str, Claim], frames: Frames, head: ScaleHead) -> p
 
 
 def measure_complete_seeds(part: Part, evidence: Evidence) -> Effect:
-    """Return a part's effect over those seeds whose runs are complete. It is not meant for a verdict."""
+    """Return a part's effect over the seeds that have all their runs. Verdicts do not use it."""
 
     def of(seeds: list[int]) -> Effect:
         return claims.effect_of(part, Evidence(evidence.frames.select(seed=seeds)))[0]

@@ -16,7 +16,7 @@ from unlocked.forward_gradient.parts import list_origins
 
 @dataclass
 class Share:
-    """What a stage holds of the model, as far as `split` or the given model tell.
+    """The parts and parameters of the model that one stage holds.
 
     Attributes:
         positions: The index of each of its parts, with the number of the model's blocks.

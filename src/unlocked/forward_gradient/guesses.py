@@ -34,7 +34,7 @@ DISTRIBUTIONS = ("gaussian", "rademacher")  # of noise; both have zero mean and 
 
 
 def same(source: Tensor) -> Tensor:
-    """Return the source of a guess unchanged."""
+    """Return the gradient or noise `source` unchanged. This is the default function of a guess."""
     return source
 
 

@@ -56,7 +56,7 @@ class SharedForward:
 
 
 class ModelPart(nn.Module):
-    """The stretch of a model's `forward` between two cuts. Its modules have the model's names, after `model.`.
+    """The piece of a model's `forward` between two cuts. Its modules keep their names, prefixed by `model.`.
 
     The first part takes the arguments of the model, the others one tensor.
     """

@@ -20,7 +20,7 @@ class Relay:
         """Called after the forward pass of each block."""
 
     def defer(self, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
-        """Return 1 in place of the derivative of a loss that is computed elsewhere. `complete` multiplies by it."""
+        """Return 1 as a placeholder for a derivative that a later stage computes. `complete` applies the real one."""
         raise NotImplementedError
 
     def complete(self, inputs: Tensor, labels: Any, gradients: Tensors, coefficients: Tensors) -> None:

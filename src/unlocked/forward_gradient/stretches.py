@@ -27,7 +27,7 @@ WITHOUT_GRADIENT = {
 
 
 class Path:
-    """A recording that is divided at the cuts.
+    """One recorded path through a model's `forward`, divided at the cuts.
 
     Attributes:
         places: The place of every node in `nodes`.
@@ -107,7 +107,7 @@ class Path:
             self.with_gradient.update(changed)
 
     def _find_differentiated(self) -> set[fx.Node]:
-        """Return the nodes that a gradient from the output may reach."""
+        """Return the nodes that backpropagation from the output may reach."""
         reached = {self.nodes[-1]}
         for node in reversed(self.nodes):
             if node in self.with_gradient and not reached.isdisjoint(
@@ -117,7 +117,7 @@ class Path:
         return reached
 
     def _find_block_input(self, start: int, cut: str) -> int:
-        """Return the place of the one tensor that crosses a cut. Raises `SettingError` if there is no such."""
+        """Return the position of the one tensor that crosses a cut. Raises `SettingError` unless there is one."""
         readers = {
             node: later
             for node in self.nodes[:start]
@@ -206,7 +206,7 @@ def _list_called_modules(nodes: Sequence[fx.Node]) -> set[str]:
 
 
 def _list_read_nodes(node: fx.Node) -> list[fx.Node]:
-    """Return the nodes of which this one needs more than shape and type."""
+    """Return the nodes whose values this node reads, not only their shape and type."""
     name = get_operation_name(node)
     arguments = (
         node.args[1:] if name in READS_SHAPE_OF_FIRST else node.args[:1] if name in READS_SHAPE_OF_OTHERS else node.args

@@ -54,7 +54,7 @@ class Target:
         return self.uses_heads or self.uses_next
 
     def compute(self, whole: Tensor | None, own: Tensor | None, of_next: Tensor | None) -> Tensor:
-        """Return the target from gradients of the `whole` net's loss, the block's `own`, and that `of_next` block."""
+        """Compute the target from the gradients of three losses: the net's, the block's and the next block's."""
         return self.function(whole, own, of_next) if self.uses_next else self.function(whole, own)
 
 

@@ -130,7 +130,7 @@ class Forward(SharedForward):
         return tuple(pair for pair in attributes if isinstance(pair[1], (int, float, str)))
 
     def find_path(self, progress: Progress) -> Path:
-        """Return a path that agrees with the answers so far."""
+        """Return a path through `forward` that takes the branches that this batch has taken so far."""
         for settings, path in self.paths:
             is_alike = settings == progress.settings and path.recording.whole.names == progress.names
             if is_alike and path.recording.answers[: len(progress.answers)] == progress.answers:

@@ -67,7 +67,7 @@ def decode(data: np.ndarray, length: int, bits: int) -> np.ndarray:
 
 
 def move_base_(base: np.ndarray, first: np.ndarray, second: np.ndarray) -> bool:
-    """Move a base by the mean of two differences to it, in place, if they are finite. Return whether they are."""
+    """Add the mean of two workers' deltas to their common base, in place. Return False if a delta is not finite."""
     with np.errstate(all="ignore"):
         middle = (first + second) * 0.5
     if finite := bool(np.isfinite(middle).all()):

@@ -264,7 +264,7 @@ class Evaluator:
 
     @property
     def tested(self) -> nn.Module:
-        """`model`, with the state in which `averaged` last tested it."""
+        """The model with the parameters and statistics that `averaged` last evaluated."""
         bind(self.model, self._last["flat"])
         copy_buffers_(self.model, self._last["buffers"])
         return self.model

@@ -53,7 +53,7 @@ def measure_agreement(context: Context) -> pd.DataFrame:
 
 
 def list_orderings(cells: pd.DataFrame) -> Iterator[tuple[int, float]]:
-    """Yield for each clearly ordered pair the row of the cell that the paper finds better, and its lead in our runs."""
+    """Yield the better cell of each pair that the paper clearly orders, and its lead in our runs."""
     deviations = cells["published_deviation"]
     scored = _scored(cells.assign(spread=deviations.fillna(deviations.median()).fillna(0.0)))
     for _, table in scored.groupby(["item", "data.name"]):
@@ -76,13 +76,13 @@ def correlate_ranks(cells: pd.DataFrame) -> float:
 
 
 def rate_agreement(cells: pd.DataFrame) -> tuple[float, float, int]:
-    """Return the rank correlation, the clear orderings that `ours` has right (a tie counts half), and all of them."""
+    """Return the rank correlation, how many clear orderings `ours` reproduces (ties count half), and their total."""
     leads = [lead for _, lead in list_orderings(cells)]
     return correlate_ranks(cells), sum((lead > 0) + (lead == 0) / 2 for lead in leads), len(leads)
 
 
 def _scored(cells: pd.DataFrame) -> pd.DataFrame:
-    """Return the cells that count, with our value as `score`. A cell whose runs all diverged has the worst."""
+    """Return the cells with results, and our value as `score`. If all runs diverged, the score is the worst."""
     scored = cells[cells.get("counted", cells["runs"] + cells["diverged"] > 0)]
     return scored.assign(score=scored["ours"].fillna(0.0))
 

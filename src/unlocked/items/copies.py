@@ -33,7 +33,7 @@ def name_copies(runs: pd.DataFrame) -> pd.Series:
 
 
 def find_other_copies(runs: pd.DataFrame, groups: pd.Series, own: Container[str]) -> pd.Series:
-    """Return the runs to leave out, with the names of their copies, so that all runs of a group have the same images.
+    """Return the runs trained on another copy of the data than the rest of their group, with that copy's name.
 
     A group keeps the copy of most of its `own` runs or, without any, of most of its runs.
     """
@@ -46,7 +46,7 @@ def find_other_copies(runs: pd.DataFrame, groups: pd.Series, own: Container[str]
 
 
 def mark_copies(runs: pd.DataFrame) -> dict[str, str]:
-    """Return a mark for each copy of a data set but the one that most runs have, by the name of the copy."""
+    """Return a footnote mark for each copy of a data set, except the one that most runs use."""
     names = name_copies(runs)
     by_data = names.groupby(runs.loc[names.index, "data.name"]) if len(names) else ()
     rare = [name for _, copies in by_data for name in copies.value_counts().index[1:]]
@@ -54,7 +54,7 @@ def mark_copies(runs: pd.DataFrame) -> dict[str, str]:
 
 
 def note_copies(runs: pd.DataFrame, left_out: pd.Series | None = None) -> str:
-    """Return sentences on the different copies among runs, and on those `left_out`; empty if there is one copy."""
+    """Return sentences on which copies of the data the runs used; empty if all used the same."""
     sentences = {
         "Results on different copies of the data stand side by side": name_copies(runs),
         "Left out, because the other seeds have another copy": () if left_out is None else left_out,

@@ -217,7 +217,7 @@ class Budget(Batch):
 
 @dataclass(frozen=True)
 class Points(Settings):
-    """The number of evaluations."""
+    """How often a run is evaluated."""
 
     points: int = setting(
         20, "number of evenly spaced evaluations, besides the one at the start", least=1, most=100_000

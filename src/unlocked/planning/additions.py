@@ -57,7 +57,7 @@ def _plan_addition(plan: Planned, selection: str, method: str) -> Addition:
 
 
 def refuse_unpaired(changes: Mapping[str, Any]) -> None:
-    """Raise `SettingError` for a setting in which compared runs must agree, or that is not their own to choose."""
+    """Raise `SettingError` for a setting that compared runs must share, or that the workflow sets."""
     for key, value in changes.items():
         if key.partition(".")[0] in ("seed", "scale", "study", "runtime") or key == "data.validation":
             raise SettingError(key, value, "cannot differ between compared runs: set it for the whole comparison")

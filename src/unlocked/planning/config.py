@@ -319,7 +319,7 @@ class RunFactory:
         return run if "optim.lr" in point else chosen_rates.apply_rate(run, self.scale.rates[self.paper.key])
 
     def find_recipe(self, kind: type[Run], settings: Mapping[str, Any], named: Iterable[str] = ()) -> dict[str, Any]:
-        """Return what the paper's recipes, where the scale is silent, and the scale's adjustments set for a run."""
+        """Return the settings that recipes and adjustments give a run. The scale's own values override recipes."""
 
         def is_on(recipe: Recipe) -> bool:
             paper_scale = self.scale.papers[self.paper.key]

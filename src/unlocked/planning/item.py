@@ -55,7 +55,7 @@ class Item:
         return tuple(dict.fromkeys(itertools.chain(*(cell.possible for cell in self.experiments), self.runs)))
 
     def showing(self, runs: Container[str]) -> Item:
-        """Return the item with exactly those of its possible runs that are among `runs`."""
+        """Return a copy of the item that shows only those of its possible runs that are in `runs`."""
 
         def keep(names: Iterable[str]) -> tuple[str, ...]:
             return tuple(name for name in names if name in runs)
@@ -88,7 +88,7 @@ class Item:
 
 
 class Planned(Protocol):
-    """What selections, comparisons and studies read of a `Plan`."""
+    """The attributes of a `Plan` that selections, comparisons and studies use."""
 
     scale: Scale
     overrides: tuple[str, ...]

@@ -135,7 +135,7 @@ class Plan:
         return {name: run for name, run in self.possible_runs.items() if name in needed}
 
     def including(self, runs: Iterable[str]) -> Plan:
-        """Return the plan with these of its possible runs, too, in every cell and curve that they belong to."""
+        """Return a copy of the plan that also shows these runs, in every cell and curve that they belong to."""
         added = {*runs}
         wider = {
             name: item.showing(added.union(item.runs))

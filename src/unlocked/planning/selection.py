@@ -36,7 +36,7 @@ class Selected:
 
     @property
     def words(self) -> str:
-        """A selection of this experiment: its item, and the settings in which the item's experiments differ."""
+        """The text that selects this experiment: its item, and the settings that tell it from the others."""
         settings = self.cell.settings
         others = [cell.settings for cell in self.item.experiments]
         telling = {key: value for key, value in settings.items() if any(other.get(key) != value for other in others)}

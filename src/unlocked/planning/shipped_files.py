@@ -41,7 +41,7 @@ def find_table(figures: Path, scale: Scale) -> Path:
 
 
 def list_tables(figures: Path, scale: Scale) -> list[Path]:
-    """Return the tables with a scale's runs; the later counts. A user's own does not hide runs shipped since."""
+    """Return the tables that list a scale's runs, the shipped and the user's. Later tables override earlier ones."""
     tables = (PARTIAL / scale.name / TABLE, find_table(figures, scale))
     return list({table.resolve(): table for table in tables if table.is_file()}.values())
 

@@ -23,7 +23,7 @@ _HEADER = ["quantity", "points", "up to step", "distance to the paper", "between
 
 
 def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
-    """Return the selected runs with published curves, by a title. A checkpoint here goes before a shipped run."""
+    """Return the selected runs that have published curves, by title. Local checkpoints override shipped runs."""
     plan = sources.plan
     words = selection if parse_words(selection)[0] else " ".join([*FIGURES, selection])
     names = dict.fromkeys(name for cell in select_cells(plan, words, any_seed=True) for name in cell.runs)

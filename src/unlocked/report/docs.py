@@ -42,7 +42,7 @@ def gather_shipped(sources: Sources) -> EvidenceTable:
 
 
 def guess_ranks(paper: str, cells: pd.DataFrame) -> tuple[str, pd.Series]:
-    """Return a rule that ranks a paper's cells without training, in words and as a score for each."""
+    """Return a baseline that ranks a paper's cells without training: its description, and each cell's score."""
     if paper == "acid":
         return "fewer workers are better", -cells["workers"]
     return "backpropagation > local > NTK and random", cells["guess"].map({"global": 2, "local": 1}).fillna(0)

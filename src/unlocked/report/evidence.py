@@ -56,7 +56,7 @@ class Finding:
 
     @property
     def is_complete(self) -> bool:
-        """Whether all deciding parts have enough seeds, whatever these show."""
+        """Whether every deciding part has enough seeds for a verdict."""
         return all(part["verdict"] not in UNJUDGED for part in self.deciding_parts)
 
     @property

@@ -53,7 +53,7 @@ def _has_additions(built: Mapping[str, Any]) -> bool:
 
 
 def _list_versions(name: str, scales: Sequence[Sources], asked_for: Sources) -> list[dict[str, Any]]:
-    """Return an item at each scale that has results of it, the nearest first; without any, one that is not built."""
+    """Return an item's version at each scale with results, nearest to the paper first; else one unbuilt version."""
     versions: list[dict[str, Any]] = []
     for sources in scales:
         item = sources.plan.items[name]
@@ -88,7 +88,7 @@ def _measure_cell(cell: TableCell, selection: str, sources: Sources) -> dict[str
 
 
 def _list_published(name: str, scales: Sequence[Sources]) -> dict[str, list[dict[str, Any]]]:
-    """Group a table's accuracies by their printed value. Each has ours at the paper's setting and wherever trained."""
+    """Group a table's cells by published accuracy, each with our results at every scale that trained it."""
     items = [sources.plan.items[name] for sources in scales]
     by_value: dict[str, list[dict[str, Any]]] = {}
     for cells in zip(*map(list_accuracy_cells, items), strict=True):

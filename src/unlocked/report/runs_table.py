@@ -87,7 +87,7 @@ def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
 
 
 def _is_repeatable(record: Record) -> bool:
-    """Return whether a machine like the last one gives a run's bits: all its legs were alike and exact."""
+    """Return whether training again here should give the same bits: the run never changed machine or precision."""
     legs = record.summary["provenance"].get("legs", ())
     machines = {((leg["hardware"] or {}).get("generation"), leg["device"], leg["threads"]) for leg in legs}
     return len(machines) <= 1 and not record.restarts
@@ -111,7 +111,7 @@ def write(sources: Sources, path: Path, small: bool = False, all_scales: bool = 
 
 
 def _save_table(rows: pd.DataFrame, earlier: pd.DataFrame | None, plan: Plan, path: Path) -> None:
-    """Write rows, and those `earlier` ones that are of other runs."""
+    """Write a table of these rows, keeping the `earlier` rows of other runs."""
     if earlier is not None and len(earlier := earlier[~earlier.index.isin(rows["run"])]):
         rows = pd.concat([earlier.reset_index(), rows])
     atomically(path, lambda whole: _sort_rows(rows, plan).to_csv(whole, index=False, lineterminator="\n"))

@@ -251,7 +251,7 @@ class Sources:
         return rows[~rows.index.duplicated(keep="last")]
 
     def runs_of(self, item: Item) -> pd.DataFrame:
-        """Return an item's runs, recorded here or in the table of runs; without any, those that the table gives it."""
+        """Return an item's finished runs. If the plan has none, return those that the table of runs lists for it."""
         runs = self.runs.runs
         planned = runs[runs.index.isin(item.runs)]
         return planned if len(planned) else runs[runs["items"].map(lambda names: item.name in names).astype(bool)]
@@ -266,7 +266,7 @@ class Sources:
     def gather(
         self, names: Sequence[str], only_histories: bool = True, with_unfinished: bool = False
     ) -> tuple[Frames, pd.Series]:
-        """Return what is known of some runs, and those that were left out of it by `find_other_copies`."""
+        """Return the results of some runs, and the runs left out because they used another copy of the data."""
         records = self.load_records(names)
         begun = [
             record for record in self.load_unfinished(names if with_unfinished else ()) if record.history["step"].any()

@@ -84,7 +84,7 @@ class Catalogue:
         self._slowness = functools.cache(self._measure_slowness)
 
     def list_packs(self) -> list[Path]:
-        """Return the files with the records of the tables of runs, see `archive`. The later one counts."""
+        """Return the packs that belong to the tables of runs. Later packs override earlier ones."""
         return [
             path
             for table in dict.fromkeys([*self.list_tables(), self.table])
@@ -92,7 +92,7 @@ class Catalogue:
         ]
 
     def _add_row(self, row: Mapping[str, str], table: Path, is_shipped: bool) -> None:
-        """Note a run in a table. A user's own counts only for the code that made it, a shipped one for any."""
+        """Register a run from a table of runs. Shipped runs count for any code, a user's only for the same code."""
         name = row["run"]
         run = self.runs.get(name)
         code = row["code"] if re.match(r"r\d", row.get("code", "")) else "r0"  # a table cannot tell a fingerprint's age
@@ -164,7 +164,7 @@ class Catalogue:
         return self.look_up(name).state == "finished"
 
     def list_drawable(self, item: Item) -> set[str]:
-        """Return the runs from which an item can be drawn. If it was not packed with them, they may lack histories."""
+        """Return the runs with which an item can be drawn. Runs packed for other items may lack histories."""
         return set(filter(self.shows_record, self.recorded)).union(
             self.unfinished if item.config.over_time else (),
             self.packed if was_shipped(item, self.table.parent.name, self.table.parents[1]) else (),
@@ -178,7 +178,7 @@ class Catalogue:
         return max(0.0, last - first) * run.estimate().seconds * slowness + START_UP_SECONDS
 
     def _measure_slowness(self, paper: str, device: str, threads: int, decodes: bool) -> float:
-        """Return measured over estimated time of a paper's runs on this processor and device, else of shipped ones.
+        """Return the ratio of measured to estimated time for a paper's runs on this machine, or else for shipped runs.
 
         The time to decode images depends on the size of this machine's copies. So runs that do it count only for
         each other, and shipped ones not at all.

@@ -50,7 +50,7 @@ class Saved:
         return self.gradients, not self.summary.get("small")
 
     def fits(self, run: Run) -> bool:
-        """Return whether today's code may continue it, with the images that are here."""
+        """Return whether the current code and images can resume this checkpoint."""
         same_code = run.runtime.reuse != "same_code" or integrity.has_same_code(self.summary["provenance"], run)
         return same_code and not images.have_changed(self.summary, run)
 
@@ -166,7 +166,7 @@ def count_gradients(run: Run) -> int:
 
 
 def find_pause(run: Run) -> int | None:
-    """Return the gradients after which `until` pauses a run; None if it ends before, or has no epochs."""
+    """Return the number of gradients at which `until` pauses a run; None if it ends first, or has no epochs."""
     epochs = run.get("optim.epochs")
     if run.runtime.until is None or epochs is None:
         return None

@@ -47,7 +47,7 @@ def have_changed(summary: Mapping[str, Any], run: Run) -> bool:
 
 
 def bind_to_files(run: Run, checkpoints: Iterable[Mapping[str, Any]]) -> Run:
-    """Return a run that counts the images on disk. It splits them the legacy way if one of its `checkpoints` did."""
+    """Return the run with the numbers of images on disk. It keeps the legacy split if a checkpoint used that."""
     is_legacy_run = are_own(run) and any(
         is_legacy(summary) and not have_changed(summary, run) for summary in checkpoints
     )

@@ -87,7 +87,7 @@ def has_same_code(provenance: Mapping[str, Any], run: Run) -> bool:
 
 
 def name_origin(summary: Mapping[str, Any], run: Run) -> tuple[str, str]:
-    """Return the code and the images of a record or checkpoint. Only those of one origin can replace each other."""
+    """Return the code and images behind a record or checkpoint. It can only replace one that has the same."""
     return migrations.upgrade_code(summary["provenance"], run), summary["provenance"]["data"]["checksum"]
 
 

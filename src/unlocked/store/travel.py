@@ -175,7 +175,7 @@ def _read_size_and_time(path: Path) -> tuple[int, int] | None:
 
 
 def _merge(versions: Iterable[Version]) -> list[Version]:
-    """Return the versions that no other covers, each run's best one last. Of equal ones, the later stays."""
+    """Drop the versions that another version makes redundant. Each run's best version comes last."""
     by_id: dict[str, list[Version]] = defaultdict(list)
     for version in sorted(versions, key=lambda version: (_is_current(version.record), version.rank)):
         worse = by_id[version.record.run_id]

@@ -212,7 +212,7 @@ def read_id(folder: Path) -> str | None:
 
 
 def list_ids(name: str) -> list[str]:
-    """Return an id, followed by those that replace it in turn when runs are deleted: `a-b`, `a2-b`, `a3-b`."""
+    """Return a W&B id, and the ids to use instead if its run was deleted: `a-b`, `a2-b`, `a3-b`."""
     return [fit_name(name), *(fit_name(name.replace("-", f"{number}-", 1)) for number in range(2, MOST_IDS + 1))]
 
 

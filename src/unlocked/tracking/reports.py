@@ -165,7 +165,7 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
 
 
 def list_caveats(item: Item, sources: Sources) -> list[str]:
-    """Return sentences on the runs that an item's panels leave out, or show differently from its figure or table."""
+    """Return notes on where an item's W&B panels differ from its figure or table, e.g. by omitting runs."""
     marks = Counter(sync.choose_history_tag(record, sources) for record in list_shown_runs(item, sources))
     sentences = [
         f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
@@ -326,7 +326,7 @@ def upload(sources: Sources) -> list[str]:
 
 
 def _address(url: str, to: dict[str, str], pages: str) -> str:
-    """Return the address of a view or report below that of W&B's `pages`, whose path `wandb_workspaces` leaves out."""
+    """Return the URL of a view or report, including the path prefix that `wandb_workspaces` leaves out."""
     project = f"/{to['entity']}/{to['project']}"
     parts = urlsplit(url)
     below = parts.path.removeprefix(urlsplit(pages).path.rstrip("/") + project).removeprefix(project)

@@ -43,7 +43,7 @@ class RemoteRun:
     step: int
 
     def covers(self, record: Record) -> bool:
-        """Return whether it is this state of the run, or a later one."""
+        """Return whether W&B already has this state of the run, or a later one."""
         if record.unfinished:
             return bool(self.step >= record.history["step"].max())
         return self.has_ended and self.status == record.summary["status"]

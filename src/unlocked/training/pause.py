@@ -37,7 +37,7 @@ class Pause:
         return has_passed(self.deadline)
 
     def threatens_evaluation(self) -> bool:
-        """Return whether the deadline may cut the next evaluation short, if that takes twice as long as any so far."""
+        """Return whether the next evaluation might not end before the deadline, at twice the longest time so far."""
         if self.deadline is None:
             return False
         seconds_left = max(self.deadline - time.time(), 0) + GRACE_SECONDS

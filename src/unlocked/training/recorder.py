@@ -77,7 +77,7 @@ def final_metrics(rows: Iterable[Mapping[str, Any]]) -> dict[str, float | None]:
 
 
 def _compare_with_guessing(rows: Iterable[Mapping[str, Any]], run: Run, fewest: int) -> str:
-    """Return a sentence if the training loss of the last `fewest` or more evaluations is above that of guessing."""
+    """Return a warning if the last `fewest` or more training losses are above that of random guessing."""
     if run.data_set is None:
         return ""
     guessing = math.log(run.data_set.description.classes)
@@ -116,7 +116,7 @@ class Recorder:
         return time.perf_counter() - self.started
 
     def begin_leg(self, gradients: int) -> None:
-        """Note that this process takes up the run after so many gradients."""
+        """Record that this process starts or resumes the run after this many gradients."""
         self.gradients = self._leg_start = gradients
         self._cpu_started = time.process_time()
         self._from_small = bool(self.saved and self.saved.get("small"))

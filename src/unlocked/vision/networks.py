@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from unlocked._utils.units import format_fraction
 from unlocked.errors import SettingError, choose
 
 SMALL_IMAGE = 64  # pixels; for images up to this size, ResNets have a stem that keeps the resolution
@@ -168,6 +167,8 @@ def cost(
 
 def described(name: str, width: float = 1.0) -> str:
     """Return a network's title with its width, for captions, e.g. `ResNet-18, 1/8 of the width`."""
+    from unlocked._utils.units import format_fraction  # needs the workflow's packages, which the methods do not
+
     factor = f"{format_fraction(width)} of" if width < 1 else f"{width:g} ×"
     return NETWORKS[name].title + (f", {factor} the width" if width != 1 else "")
 

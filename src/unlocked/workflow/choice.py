@@ -145,7 +145,7 @@ def can_use_threads(plan: Plan, name: str) -> bool:
 
 
 def _list_shipped(plan: Plan, catalogue: Catalogue) -> list[str]:
-    """Return the items that were shipped, and the papers' that the runs here add to."""
+    """Return the shipped items, and the papers' items for which there are local runs."""
     here = catalogue.recorded.union(catalogue.unfinished)
 
     def is_begun(item: Item) -> bool:
@@ -178,7 +178,7 @@ def _select(setup: Setup, scope: Sequence[Item]) -> list[Selected]:
 
 
 def _select_compared(setup: Setup, scope: Sequence[Item]) -> list[Selected]:
-    """Return the cells of the setting `compare` with the added runs, and with their own if they are wanted `again`."""
+    """Return the cells of `compare` with the added runs. With `again`, include their original runs too."""
     settings = setup.settings
     cells = []
     for item in (item for item in setup.plan.items.values() if item.additions):
@@ -276,7 +276,7 @@ def _drop_without_data(plan: Plan, names: Sequence[str], notes: list[str]) -> li
 
 
 def _fit_budget(seconds: Mapping[str, float], hours: float | None, at_once: int) -> tuple[dict[str, float], float]:
-    """Return the runs that begin in time if each takes the first free core or GPU, and the seconds until the end.
+    """Return the runs that start within the budget if each takes the first free slot, and the total seconds.
 
     Priorities alone would leave Snakemake thousands of jobs to start, or to submit to a cluster, after the deadline.
     """
@@ -293,7 +293,7 @@ def _fit_budget(seconds: Mapping[str, float], hours: float | None, at_once: int)
 def _list_drawn(
     catalogue: Catalogue, scope: Sequence[Item], cells: Sequence[Selected], runs: Collection[str]
 ) -> list[str]:
-    """Return the items that have enough runs after the call; with `cells`, only the papers' that show these."""
+    """Return the items that can be drawn after this call. With `cells`, only the numbered items that show them."""
     if cells:
         selected = {name for one in cells for name in one.runs}
         named = {one.item.name for one in cells}

@@ -403,7 +403,7 @@ class AsyncGossip:
             return x
 
     def _sample(self) -> Sample:
-        """Return what this worker brings to a mean. If `average_` has received one, wait until that is applied."""
+        """Return this worker's contribution to a mean, once a pending result of `average_` is applied."""
         vectors = self._vectors
         with self._changed:
             self._changed.wait_for(lambda: not self._sharing or not cast(Client, self._service).verdict, self.timeout)

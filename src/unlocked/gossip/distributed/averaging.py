@@ -97,7 +97,7 @@ class Delivery:
 
     @property
     def share(self) -> float:
-        """The part of them that was made; exactly 1 if none was ever dropped."""
+        """The share of the requested averagings that were made; exactly 1 if none was dropped."""
         return self.made / (self.made + self.dropped)
 
 
@@ -212,7 +212,7 @@ class Averaging:
 
     @property
     def share(self) -> float:
-        """The part of its rate that the slowest link of this worker has recently delivered."""
+        """The share of the target rate that this worker's slowest link has recently delivered."""
         with self.changed:
             return min((link.delivery.share for link in self.links.values()), default=1.0)
 
@@ -291,7 +291,7 @@ class Averaging:
                 self.changed.wait_for(lambda: peer not in self.links)
 
     def _greet(self, channel: Channel, peer: int, where: list[str]) -> tuple[Link, tuple[Ledger, int] | None]:
-        """Agree on the way of the vectors. Between hosts, also return the ledger and the other end's answers in it."""
+        """Agree on how vectors are sent. Between hosts, also return the ledger and the peer's count of answers."""
         memory = Memory.map_peer(self.vectors.x, *where)
         channel.send("mapped", memory is not None)
         if channel.receive()[1] and memory is not None:

@@ -37,7 +37,7 @@ CLIENTS = weakref.WeakSet["Client"]()  # all clients of this process
 
 @dataclass(frozen=True)
 class Sample:
-    """What a worker brings to a mean."""
+    """A worker's contribution to a mean."""
 
     x: np.ndarray  # a copy, which the result may replace
     layout: str
@@ -146,7 +146,7 @@ class Client:
         return verdict or Verdict(self.failure or "the gossip service does not answer"), result
 
     def notice(self, verdict: Verdict, missing: set[int]) -> None:
-        """Warn of workers that are newly `missing` from a mean, and once of each tensor that stays different."""
+        """Warn of workers that are newly `missing` from a mean, and once of each tensor that cannot be averaged."""
         if missing - self._missing:
             reasons = dict(verdict.absent) | self.lost
             why = ", ".join(f"{rank} ({reasons.get(rank, 'out of reach')})" for rank in sorted(missing))
@@ -216,7 +216,7 @@ class Client:
         return f"the gossip service has failed: {message[1]}"
 
     def _connect_again(self) -> str:
-        """Try to reach the service until it answers. Return why that is in vain, or "" on success."""
+        """Reconnect to the service until it answers. Return the reason for giving up, or "" on success."""
         averaging = self._averaging
         pause = 0.0
         refusals = 0

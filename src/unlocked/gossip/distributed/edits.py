@@ -57,7 +57,7 @@ def hook_loads(model: nn.Module, parameters: list[Tensor], report: Callable[[int
 
 
 class Edits:
-    """The history that tells loads from edits."""
+    """Tracks writes to the parameters, to tell `load_state_dict` from other edits."""
 
     def __init__(self) -> None:
         self.loads: dict[int, int] = {}  # by parameter: how often it was replaced since it had the last step's values

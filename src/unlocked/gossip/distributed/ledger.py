@@ -38,7 +38,7 @@ def to_float_array(values: Tensor) -> np.ndarray:
 
 @dataclass(frozen=True)
 class Half:
-    """The half of a chunk's averaging that the answering end has applied."""
+    """A chunk's averaging that the answering end has applied, and the offering end may not have yet."""
 
     number: int  # of the answer, from 1
     span: slice

@@ -27,7 +27,7 @@ ATTEMPT_NUMBERS = itertools.count()
 
 @dataclass(frozen=True)
 class Shown:
-    """What a worker has for a mean."""
+    """What a worker has announced for a mean."""
 
     place: tuple[str, int]  # host and port at which the worker before it can connect
     layout: str  # digest of the shapes of its trained parameters
@@ -37,7 +37,7 @@ class Shown:
 
 @dataclass(frozen=True)
 class Plan:
-    """A worker's part in an attempt."""
+    """A worker's role in one attempt to compute a mean."""
 
     position: int  # in the chain of workers
     following: tuple[str, int] | None  # address of the next worker; None for the last one
@@ -47,7 +47,7 @@ class Plan:
 
 @dataclass(frozen=True)
 class Verdict:
-    """The end of a mean."""
+    """The outcome of a mean."""
 
     failure: str = ""  # why there is no result; then the other fields are empty
     attempt: int = -1  # whose result counts
@@ -109,7 +109,7 @@ class Mean:
 
     @property
     def _seconds(self) -> float:
-        """The time for `shown`. For `average_`, a worker may first have to wait until a silent link is given up."""
+        """Seconds to wait for `shown`. For `average_`, this includes the time until a silent link is given up."""
         return 2 * self._timeout if self.sharing else self._patience
 
     def hear(self, rank: int, word: str, value: Any) -> None:

@@ -356,7 +356,7 @@ class ModelVectors(Vectors):
             torch._foreach_copy_(values, given)
 
     def advance(self, ahead: Tensor) -> None:
-        """Add a change that `preview` returned to the model, which has received x. The next `step` adds it to x."""
+        """Add the result of `preview` to the model's parameters. The next `step` adds it to x."""
         copy_all(self.list_values(), self.pieces(self.read + ahead.to(self.x)), self._is_uniform)
         if ahead.any():
             self.defer_step()
@@ -374,7 +374,7 @@ class ModelVectors(Vectors):
             return bool(self.edits.loads)
 
     def needs_comparison(self) -> bool:
-        """Return whether `find_change` is worth its time before a step, and note whether the model was written to."""
+        """Return whether the model may have been edited, so that `find_change` has to run before the step."""
         edits = self.edits
         if self.is_stepping:
             return False
@@ -407,7 +407,7 @@ class ModelVectors(Vectors):
                 pieces[k].sub_(self._stepped[k]).add_(values[k])
 
     def reset_outer(self, change: Change, states: dict[Any, dict[str, Any]]) -> None:
-        """Remove from the `state` of an outer optimiser what it has learnt about weights that are replaced."""
+        """Clear an outer optimiser's `state` for the weights that are replaced."""
         if len(change.loaded) == len(self.parameters):
             states.clear()
         for value in (value for state in states.values() for value in state.values()):

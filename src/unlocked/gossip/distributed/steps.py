@@ -39,7 +39,7 @@ def _hook_all_optimizers() -> None:
 
 
 class Steps:
-    """Calls `after` after every step of an optimiser. Before it, brings loads and edits of the model to the vectors."""
+    """Hooks an optimiser: applies loads and edits of the model to x before each step, then calls `after`."""
 
     def __init__(
         self,
@@ -97,7 +97,7 @@ class Steps:
         self._load_hooks = hook_loads(self._model, self._vectors.parameters, before_load)
 
     def accept_change(self, is_final: bool = False) -> None:
-        """Bring what was loaded or edited since the last step to the vectors."""
+        """Apply to the vectors whatever was loaded or edited in the model since the last step."""
         if is_final or self._vectors.needs_comparison():
             change = self._vectors.find_change(is_final)
             if change.loaded:

@@ -55,7 +55,7 @@ class Offer(NamedTuple):
 
 
 class Turns:
-    """For each chunk, the streams that want it, first come, first served."""
+    """A queue for each chunk of the streams that wait to average it."""
 
     def __init__(self) -> None:
         self._lines: defaultdict[int, list[Stream]] = defaultdict(list)

@@ -199,7 +199,7 @@ class Vectors:
         return self._mix_chunk(span, self._average_part, sent.to(self.x.device), received.to(self.x.device))
 
     def count(self, distance: float) -> None:
-        """Count a complete averaging, before which the two workers had this squared distance."""
+        """Count a completed averaging, and record the squared distance of its two workers before it."""
         self.averagings += 1
         if math.isfinite(distance):
             self.distance = distance

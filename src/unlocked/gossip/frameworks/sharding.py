@@ -112,7 +112,7 @@ class _SameOrder:
 
 
 def _iterate_apart(source: Iterable[Any], seed: int) -> Iterator[Any]:
-    """Yield the items of a source, which meanwhile has the global generators to itself."""
+    """Yield the items of a source, which gets its own state of the global random generators."""
     generators = GlobalGenerators()
     with generators.forked():
         generators.seed(seed)

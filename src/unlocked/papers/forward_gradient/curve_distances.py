@@ -47,7 +47,7 @@ def pair_points(
 
 
 def measure_distances(points: pd.DataFrame) -> pd.DataFrame:
-    """Return a row with the verdict on each quantity, and another for its points for which there are no seeds."""
+    """Return a row with the verdict on each quantity. Points without shipped seeds get a row of their own."""
     rows = []
     for metric in QUANTITIES:
         of_metric = points[points["metric"] == metric]

@@ -94,7 +94,7 @@ class ForwardScale(PaperScale):
                 raise SettingError(f"data_sets.{name}", settings, f"must be run settings, e.g. {{data.name: {name}}}")
 
     def translate(self, experiment: Mapping[str, Any]) -> dict[str, Any] | None:
-        """`training` stands for CIFAR-10 at width 1; the paper's other widths are factors on its widths."""
+        """Return the settings that stand for one of the paper's experiments. Widths are relative to `training`."""
         point = dict(experiment)
         data = point.pop("data.name", "cifar10")
         large = {"data.name": self.large.data, "model.width": self.large.width}

@@ -184,7 +184,7 @@ def find(about: Description, root: Path) -> BenchmarkCopy | None:
 
 
 def _is_of_another(about: Description, folder: Path) -> bool:
-    """Return whether a folder is named after another data set, and none of this data set's names contains its name."""
+    """Return whether a folder's name refers to a different data set."""
     name = simplify_name(folder.name)
     others = (other for other in DATASETS.values() if other.name != "imagenette")  # it is a part of ImageNet
     other_names = {folder for other in others for folder in other.folders}

@@ -112,7 +112,7 @@ class OwnImages(images.EncodedImages):
         self._check_losses()
 
     def _check_losses(self) -> None:
-        """Refuse images that reading would blank, and say if it uses only a part of each. A sample of them decides."""
+        """Refuse images that would become blank, and warn if much is cropped. Judged on a sample."""
         part = self.train
         if part.column is None:
             part = Encoded(part.files[:: -(-len(part.files) // CHECKED_SAMPLES)], part.classes)
@@ -222,7 +222,7 @@ def measure_normalisation(about: Description, train: Part) -> Description:
 
 
 def _can_read(about: Description, root: Path) -> bool:
-    """Return whether the registered function reads the data set itself, or only reports that it is missing."""
+    """Return whether the data set's registered function can read it, and does not just report it missing."""
     try:
         about.read(root, False, False)
     except DataError:

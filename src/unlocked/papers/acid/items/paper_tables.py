@@ -160,7 +160,7 @@ def _tabulate_all_runs(
 
 
 def _name_row(experiment: Row, unnamed: Mapping[str, object]) -> str:
-    """Return the method, and its graph and rate unless they are missing or have the values in `unnamed`."""
+    """Return a row's label: method, graph and rate, without the values that `unnamed` lists as defaults."""
     named = [key for key in TITLES if pd.notna(experiment.get(key)) and experiment[key] != unnamed.get(key)]
     return ", ".join([NAMES[experiment["method"]], *(TITLES[key](experiment[key]) for key in named)])
 

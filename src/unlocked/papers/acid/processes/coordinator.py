@@ -57,7 +57,7 @@ class Coordinator:
                 raise MachineError(f"workers {worker} and {min(apart)} have no connection: {right}")
 
     def seconds_per_gradient(self, workers: Collection[int] = ()) -> float:
-        """Return the mean over the gradients of these workers, or of all. That of the set-up counts as one."""
+        """Return the mean time per gradient of these workers, or of all. The warm-up counts as one gradient."""
         tallies = self.progress.tallies
         chosen = workers or tallies
         paces = [self._paces[worker] for worker in chosen if worker in self._paces]
@@ -65,7 +65,7 @@ class Coordinator:
         return seconds / (sum(tallies[worker].steps for worker in chosen) + len(paces))
 
     def train(self, count: int, bound: int) -> None:
-        """Return when `count` gradients are done in all. The workers go on meanwhile, but not beyond `bound`."""
+        """Wait until `count` gradients are done in total. Workers keep training, up to `bound` gradients."""
         if self._resumed is None:
             self._call_all("resume", self.seconds_per_gradient())
             self._resumed = time.perf_counter()

@@ -178,7 +178,7 @@ class Worker:
         return host, self.averaging.connect(host)
 
     def meet(self, places: list[tuple[int, tuple[str, int]]]) -> list[int]:
-        """Connect to the neighbours. Return those that are missing when the coordinator has dropped all that hang."""
+        """Connect to the neighbours, and return those still missing after hanging workers were dropped."""
         for peer, (host, port) in places:
             self.averaging.locate(peer, (host, port))
         return self.averaging.missing({*dict(places)}, 2 * self.averaging.timeout)

@@ -60,7 +60,7 @@ def label_axis(ax: Axes, along: str) -> None:
 
 
 def select_start(numbers: pd.DataFrame, *tables: pd.DataFrame) -> list[pd.DataFrame]:
-    """Return the tables as far as the unfinished runs in `numbers` have come, and at least for the first epoch."""
+    """Cut the tables at the progress of the unfinished runs in `numbers`, but not before the first epoch ends."""
     steps = numbers.loc[numbers["unfinished"].notna(), "step"] if "unfinished" in numbers else [WINDOW]
     last = max([EPOCH, *steps])
     return [rows[~(rows["step"] > last)] for rows in tables]  # rows of diverged runs have no step
