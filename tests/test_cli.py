@@ -14,7 +14,7 @@ from unlocked._utils.units import human_time
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.settings import names
+from unlocked.settings import list_fields
 from unlocked.store import integrity, record
 from unlocked.workflow import settings_docs
 
@@ -134,7 +134,7 @@ def test_every_setting_is_documented() -> None:
     page = settings_docs.render_page()
     for kind in (kind for paper in PAPERS.values() for kind in paper.kinds):
         assert f"`{kind.__name__}`" in page
-        for name, spec in [*settings_docs.free_settings(kind), *names(type(kind().runtime))]:
+        for name, spec in [*settings_docs.list_free_settings(kind), *list_fields(type(kind().runtime))]:
             assert f"| `{name}` |" in page
             assert spec.rule.says, name
     assert "| `rate` | `1.0` | number >0 |" in page

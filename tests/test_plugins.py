@@ -285,7 +285,7 @@ def test_differences_are_paired_and_a_label_stays_text():
     assert cli.main(["report"]) == 0
     assert "=a_b_ &amp; &lt;b&gt;β" in Path("results/quick/report.html").read_text()
     if shutil.which("pdflatex"):
-        body = rf"\input{{{stem}}} {latex.text(' '.join(map(chr, range(0xA1, 0x400))) + '中')}"
+        body = rf"\input{{{stem}}} {latex.escape_text(' '.join(map(chr, range(0xA1, 0x400))) + '中')}"
         Path("a.tex").write_text(rf"\documentclass{{article}}{latex.PREAMBLE}\begin{{document}}{body}\end{{document}}")
         subprocess.run(["pdflatex", "-halt-on-error", "a"], check=True)
 

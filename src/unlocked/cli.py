@@ -29,8 +29,8 @@ from unlocked.errors import (
     SettingError,
     StorageError,
     choose,
-    named,
-    storage_error,
+    format_with_type,
+    to_storage_error,
 )
 
 if TYPE_CHECKING:
@@ -111,9 +111,9 @@ def read_any_sources(arguments: argparse.Namespace) -> Sources:
 def note_kept(sources: Sources, path: Path) -> bool:
     """Return whether a file of earlier results exists. If so, print that it is used in place of records."""
     if path.is_file():
-        from unlocked.report.sources import origin
+        from unlocked.report.sources import find_origin
 
-        say(f"no recorded runs in {sources.results}; using {path} ({origin(path)}, {len(sources.runs.runs)} runs)")
+        say(f"no recorded runs in {sources.results}; using {path} ({find_origin(path)}, {len(sources.runs.runs)} runs)")
     return path.is_file()
 
 
@@ -301,7 +301,7 @@ def claims(arguments: argparse.Namespace) -> None:
 
     sources = read_sources(arguments, ["claims_verdicts"])
     if arguments.power:
-        table = power.table(sources.plan.claims, to_frames(sources.finished), sources.plan.scale.head)
+        table = power.tabulate_power(sources.plan.claims, to_frames(sources.finished), sources.plan.scale.head)
         print(table.to_json(orient="records", indent=1) if arguments.json else power.as_markdown(table))
         return
     kept = sources.frames.runs.empty and note_kept(sources, sources.verdicts)
@@ -311,7 +311,7 @@ def claims(arguments: argparse.Namespace) -> None:
         frames, others = sources.gather([*sources.plan.runs])
         if note := note_copies(frames.runs, others):
             say(note.strip())
-        judged = claims.table(sources.plan.claims, frames)
+        judged = claims.tabulate_verdicts(sources.plan.claims, frames)
     rows = json.loads(judged.to_json(orient="records"))  # pandas turns NaN into null
     print(json.dumps(rows, indent=1, ensure_ascii=False) if arguments.json else claims.as_text(judged))
 
@@ -332,7 +332,7 @@ def report(arguments: argparse.Namespace) -> None:
     elif not arguments.wandb:
         print(html.write(sources, arguments.out or arguments.results / sources.plan.scale.name / "report.html"))
     elif arguments.dry_run:
-        print(f"would upload {reports.describe_upload(sources, reports.destination(sources))}")
+        print(f"would upload {reports.describe_upload(sources, reports.find_destination(sources))}")
     else:
         print(*reports.write(sources), sep="\n")
         for address in reports.upload(sources) if arguments.upload else ():
@@ -349,11 +349,11 @@ def browse(arguments: argparse.Namespace) -> None:
 
 def bench(arguments: argparse.Namespace) -> int:
     """Measure the speed of this code relative to a baseline: gossip, processes or forward_gradient."""
-    from unlocked.workflow.benchmarks import command
+    from unlocked.workflow.benchmarks import build_command
 
     if arguments.width != 1 and arguments.name != "forward_gradient":
         raise SettingError("--width", arguments.width, "is for the benchmark forward_gradient: leave it out")
-    words = command(arguments.name, arguments.turns, arguments.width)
+    words = build_command(arguments.name, arguments.turns, arguments.width)
     return subprocess.call([*words, "--json"] if arguments.json else words)
 
 
@@ -364,7 +364,7 @@ def costs(arguments: argparse.Namespace) -> None:
     sources = read_sources(arguments)
     shipped = sources.frames.runs.empty and not sources.runs.runs.empty
     kept = shipped and note_kept(sources, sources.table_of_runs)
-    table = costs.tabulate_from_runs(sources) if kept else costs.table(sources.plan, sources.results)
+    table = costs.tabulate_from_runs(sources) if kept else costs.tabulate_costs(sources.plan, sources.results)
     print(table.to_json(orient="index", indent=1) if arguments.json else costs.as_markdown(table))
 
 
@@ -507,14 +507,14 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
     place = next(filter(None, (getattr(parsed, name, None) for name in ("out", "figures"))), Path.cwd())
     if hint := paths.install_hint(error):
         return 2, hint
-    if explained := error if isinstance(error, EXPLAINED_ERRORS) else storage_error(error, place):
+    if explained := error if isinstance(error, EXPLAINED_ERRORS) else to_storage_error(error, place):
         return 2, str(explained)
     from unlocked.plugins import explain_error
 
     if line := explain_error(error):
         return 2, line
     traceback.print_exc()
-    return 1, named(error)
+    return 1, format_with_type(error)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -64,7 +64,7 @@ TORCH_SHARED_MEMORY_ERROR = "unable to allocate shared memory"
 TORCH_SAVE_ERROR = "inline_container.cc"  # source file that torch.save names
 
 
-def storage_error(error: BaseException, folder: Path) -> StorageError | None:
+def to_storage_error(error: BaseException, folder: Path) -> StorageError | None:
     """Convert the error of a failed write to a `StorageError` that says what to do. Returns None for other errors.
 
     `folder` is the folder that was written to; the message names it unless `error` has a more useful path.
@@ -87,12 +87,12 @@ def storage_error(error: BaseException, folder: Path) -> StorageError | None:
     return None
 
 
-def one_line(error: BaseException) -> str:
+def format_one_line(error: BaseException) -> str:
     """Return an exception's message as one line, or the name of its type if it has no message."""
     return " ".join(str(error).split()) or type(error).__name__
 
 
-def named(error: BaseException) -> str:
+def format_with_type(error: BaseException) -> str:
     """Return an exception's type and message as one line, e.g. `ValueError: the message`, for unexpected errors."""
     return " ".join(f"{type(error).__name__}: {error}".split())
 

@@ -24,7 +24,7 @@ from typing import Any
 
 from unlocked import registry
 from unlocked._utils.console import say
-from unlocked.errors import named
+from unlocked.errors import format_with_type
 from unlocked.revision import digest
 
 _LIBRARIES = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
@@ -43,7 +43,8 @@ def digest_entry(entry: registry.Entry) -> str:
     try:
         return digest(*_Serialiser(entry.file).read(value))
     except Exception as error:
-        say_once(f"{entry} cannot be checked for edits ({named(error)}), so its runs are trained anew at every call")
+        cause = format_with_type(error)
+        say_once(f"{entry} cannot be checked for edits ({cause}), so its runs are trained anew at every call")
         return UNREADABLE + secrets.token_hex(8)
 
 

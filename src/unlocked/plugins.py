@@ -12,7 +12,7 @@ from pathlib import Path
 from types import ModuleType
 
 from unlocked import registry
-from unlocked.errors import SettingError, named
+from unlocked.errors import SettingError, format_with_type
 
 LOADED: dict[str, str] = {}  # by the path of its file: how another process can name a plugin
 
@@ -41,7 +41,7 @@ def _load_plugin(name: str) -> None:
     except (Exception, SystemExit) as error:
         frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.name == "<module>"]
         place = f"{Path(frames[0].filename).name}, line {frames[0].lineno}: " if frames else ""
-        reason = str(error) if isinstance(error, SettingError) else named(error)
+        reason = str(error) if isinstance(error, SettingError) else format_with_type(error)
         raise SettingError("plugins", name, place + reason) from None
 
 
@@ -65,4 +65,4 @@ def explain_error(error: BaseException) -> str:
     """Return a line with the plugin's file if an error has passed through a plugin's code, else an empty text."""
     files = {*LOADED, *registry.ORIGINS.values()}
     frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename in files]
-    return f"{frames[-1].filename}, line {frames[-1].lineno}: {named(error)}" if frames else ""
+    return f"{frames[-1].filename}, line {frames[-1].lineno}: {format_with_type(error)}" if frames else ""

@@ -77,14 +77,14 @@ class Settings:
     """Base class of all settings."""
 
     def __post_init__(self) -> None:
-        for spec in specs(type(self)):
+        for spec in list_specs(type(self)):
             value = spec.checked(getattr(self, spec.name))
             object.__setattr__(self, spec.name, value)  # 1 becomes 1.0, so that equal settings have equal hashes
         self.check()
 
     def __getitem__(self, name: str) -> Any:
         """Return a setting by its dotted name, e.g. `run["optim.lr"]` or `run["optim"]["lr"]`."""
-        if name.partition(".")[0] not in {spec.name for spec in specs(type(self))}:
+        if name.partition(".")[0] not in {spec.name for spec in list_specs(type(self))}:
             raise KeyError(name)
         return functools.reduce(getattr, name.split("."), self)
 
@@ -108,7 +108,7 @@ class Settings:
 
         It has an effect if `condition` is true; `reason` says what it needs.
         """
-        default = next(spec.default for spec in specs(type(self)) if spec.name == name)
+        default = next(spec.default for spec in list_specs(type(self)) if spec.name == name)
         if not condition and getattr(self, name) != default:
             raise IdleSetting(name, getattr(self, name), f"has no effect here: it needs {reason}")
 
@@ -195,7 +195,7 @@ TYPE_NAMES = {
 _SPECS: dict[type, tuple[Spec, ...]] = {}
 
 
-def specs(cls: type[Settings]) -> tuple[Spec, ...]:
+def list_specs(cls: type[Settings]) -> tuple[Spec, ...]:
     """Return the declarations of a class's fields, in order."""
     if cls not in _SPECS:
         hints = typing.get_type_hints(cls)
@@ -221,12 +221,12 @@ def build(cls: type[S], values: Mapping[str, Any]) -> S:
 
     Raises `SettingError` with the dotted path of the first unknown or invalid setting.
     """
-    spec_by_name = {spec.name: spec for spec in specs(cls)}
+    spec_by_name = {spec.name: spec for spec in list_specs(cls)}
     fields = {}
     for name, value in values.items():
         if name not in spec_by_name:
             choose("setting", name, spec_by_name)
-        with inside(name):
+        with prefixing_errors(name):
             fields[name] = _build_nested(spec_by_name[name], value)
     return cls(**fields)
 
@@ -240,7 +240,7 @@ def _build_nested(spec: Spec, value: Any) -> Any:
     return build(spec.kind, value) if isinstance(value, Mapping) else value
 
 
-class inside:
+class prefixing_errors:
     """Context manager that prefixes the setting in a `SettingError` with the name of the group it belongs to."""
 
     def __init__(self, name: str) -> None:
@@ -260,7 +260,7 @@ def plain(settings: Settings, later: bool = True) -> dict[str, Any]:
 
     If `later` is false, settings declared with `later=True` (see `Rule`) are left out if they have their default.
     """
-    values = ((spec, getattr(settings, spec.name)) for spec in specs(type(settings)))
+    values = ((spec, getattr(settings, spec.name)) for spec in list_specs(type(settings)))
     return {
         spec.name: _to_plain(value, later)
         for spec, value in values
@@ -294,11 +294,11 @@ def nest(flat: Mapping[str, Any]) -> dict[str, Any]:
     return nested
 
 
-def names(cls: type[Settings], prefix: str = "") -> Iterator[tuple[str, Spec]]:
+def list_fields(cls: type[Settings], prefix: str = "") -> Iterator[tuple[str, Spec]]:
     """Yield dotted name and declaration of all fields, including those of nested settings."""
-    for spec in specs(cls):
+    for spec in list_specs(cls):
         if spec.nested and not spec.many:
-            yield from names(spec.kind, f"{prefix}{spec.name}.")
+            yield from list_fields(spec.kind, f"{prefix}{spec.name}.")
         else:
             yield f"{prefix}{spec.name}", spec
 
@@ -306,8 +306,8 @@ def names(cls: type[Settings], prefix: str = "") -> Iterator[tuple[str, Spec]]:
 _DOTTED: dict[type, frozenset[str]] = {}
 
 
-def dotted(cls: type[Settings]) -> frozenset[str]:
+def list_dotted_names(cls: type[Settings]) -> frozenset[str]:
     """Return the dotted names of all fields."""
     if cls not in _DOTTED:
-        _DOTTED[cls] = frozenset(name for name, _ in names(cls))
+        _DOTTED[cls] = frozenset(name for name, _ in list_fields(cls))
     return _DOTTED[cls]

@@ -454,13 +454,13 @@ def test_the_table_of_power_says_how_many_seeds_each_part_needs() -> None:
     runs = pairs((1.0, 0.5), (1.0, 0.7), (1.0, 0.6), (1.0, 9.0))
     claim = claim_of(runs, margin=0.1)
     head = config.ScaleHead(seeds=(0, 1, 2, 3), more_seeds=(4, 5), undecided=("A1",))
-    [row] = power.table({"A1": claim}, frames(*runs[:-1]), head).itertuples(index=False)
+    [row] = power.tabulate_power({"A1": claim}, frames(*runs[:-1]), head).itertuples(index=False)
     logs = np.log([0.5, 0.7, 0.6])
     assert row[2:5] == pytest.approx((3, math.exp(logs.mean()), logs.std(ddof=1)))
     assert row[5] == inference.count_needed_seeds(-logs.mean(), logs.std(ddof=1))
     assert row[6] == inference.count_needed_seeds(math.log(1.1), logs.std(ddof=1), inference.power_of_equivalence)
     assert row[7] == pytest.approx(inference.smallest_detectable_effect(logs.std(ddof=1), 6))
-    assert power.table({"A1": claim}, frames(), head).empty
+    assert power.tabulate_power({"A1": claim}, frames(), head).empty
 
 
 @pytest.mark.parametrize(
@@ -482,7 +482,7 @@ def test_a_wrong_entry_is_refused(name: str, changes: dict[str, Any], problem: s
 def test_a_scale_with_other_nets_has_verdicts_all_the_same() -> None:
     """A part that needs runs which the scale does not have is "not run" and says why. Other parts are judged."""
     plan = Plan("quick", ["seeds=[0]", "acid.training.model.name=conv"], only=["claims_verdicts"])
-    rows = claims.table(plan.claims, frames())
+    rows = claims.tabulate_verdicts(plan.claims, frames())
     unlike = rows[rows["reason"] == claims.NO_SUCH_RUNS]
     assert len(unlike)
     assert {*unlike["verdict"]} == {"not run"}
@@ -536,7 +536,7 @@ def test_what_was_not_run_or_is_undefined_has_no_effect() -> None:
 
 def test_a_claim_for_which_the_scale_has_no_runs_is_not_run(drawn: Frames) -> None:
     plan = Plan("quick", ["acid.claims.A8.needs=[]"], only=["claims_verdicts"])
-    judged = claims.table({"A8": plan.claims["A8"]}, drawn)
+    judged = claims.tabulate_verdicts({"A8": plan.claims["A8"]}, drawn)
     assert {*judged["verdict"]} == {NOT_RUN}
     assert {*judged["reason"]} == {"this scale has no runs for the claim"}
 
@@ -590,10 +590,10 @@ def test_a_limit_decides_nothing() -> None:
     beyond = replace(
         claim, parts={"net": replace(part, says="another net", limit=True), name: replace(part, below=2.0)}
     )
-    rows = claims.table({"A1": beyond}, frames(*worse))
+    rows = claims.tabulate_verdicts({"A1": beyond}, frames(*worse))
     assert list(rows["verdict"]) == [NOT_SUPPORTED, SUPPORTED]
     assert set(rows["claim_verdict"]) == {SUPPORTED}
-    [parts] = claims.by_claim(rows)
+    [parts] = claims.group_by_claim(rows)
     assert claims.deciding_part(parts)["part"] == name
     table = claims.as_table(rows)
     assert table.rows[-1][1] == "· limit: another net"
@@ -603,14 +603,14 @@ def test_thresholds_and_intervals_as_text() -> None:
     """Numbers have three digits, or more if they would otherwise equal the threshold. A missing value is a dash."""
     rise = Part(above=0.0, unit="percentage points", margin=0.3)
     parts = (PART, replace(rise, margin=None), rise, Part(between=(0.8, 1.25)))
-    assert [claims.threshold(part) for part in parts] == ["< 1", "> 0", "> 0 (margin 0.3)", "0.8 to 1.25"]
-    assert claims.margins(replace(PART, margin=0.25)) == pytest.approx((0.8, 1.25))
-    assert claims.margins(rise) == (-0.3, 0.3)
-    assert all(claims.read_bounds(claims.threshold(part)) == claims.bounds(part) for part in parts)
-    assert claims.interval_text(-0.61234, -0.7, -0.5) == "−0.612 [−0.7, −0.5]"
-    assert [claims.interval_text(x, math.nan, math.nan) for x in (2.0, math.nan)] == ["2", "–"]
-    assert claims.interval_text(11.2, 5.00037, 17.34, "> 5 (margin 0.3)") == "11.2 [5.0004, 17.3]"
-    assert claims.interval_text(-0.5, -0.50001, 1.25, "-0.5 to 1.25") == "−0.5 [−0.50001, 1.25]"
+    assert [claims.format_threshold(part) for part in parts] == ["< 1", "> 0", "> 0 (margin 0.3)", "0.8 to 1.25"]
+    assert claims.get_margins(replace(PART, margin=0.25)) == pytest.approx((0.8, 1.25))
+    assert claims.get_margins(rise) == (-0.3, 0.3)
+    assert all(claims.read_bounds(claims.format_threshold(part)) == claims.get_bounds(part) for part in parts)
+    assert claims.format_interval(-0.61234, -0.7, -0.5) == "−0.612 [−0.7, −0.5]"
+    assert [claims.format_interval(x, math.nan, math.nan) for x in (2.0, math.nan)] == ["2", "–"]
+    assert claims.format_interval(11.2, 5.00037, 17.34, "> 5 (margin 0.3)") == "11.2 [5.0004, 17.3]"
+    assert claims.format_interval(-0.5, -0.50001, 1.25, "-0.5 to 1.25") == "−0.5 [−0.50001, 1.25]"
 
 
 def test_a_table_has_what_was_asked_once() -> None:
@@ -652,7 +652,7 @@ def test_rows_have_the_columns_that_others_read(tmp_path: Path) -> None:
         paper="acid", claim="It falls.", source="abstract", conditions="On the\nring.", settings=("workers", "optim.lr")
     )
     claim = Claim("A9", entry, parts, {one.run.id: one.run for one in runs})
-    rows = claims.table({"A9": claim}, frames(*runs, *pairs((1.0, 9.0), workers=16)))
+    rows = claims.tabulate_verdicts({"A9": claim}, frames(*runs, *pairs((1.0, 9.0), workers=16)))
     assert list(rows) == [
         "id",
         "paper",
@@ -692,7 +692,7 @@ def test_rows_have_the_columns_that_others_read(tmp_path: Path) -> None:
     rows.to_csv(tmp_path / "verdicts.csv", index=False)
     pd.testing.assert_frame_equal(claims.read(tmp_path / "verdicts.csv"), rows)
     with pytest.raises(SettingError, match=r"A9.settings.*optim.colour"):
-        claims.conditions(replace(claim, config=replace(entry, settings=("optim.colour",))))
+        claims.describe_conditions(replace(claim, config=replace(entry, settings=("optim.colour",))))
 
 
 @pytest.fixture(scope="module")
@@ -736,7 +736,7 @@ def of_trainings(rows: pd.DataFrame, plan: Plan) -> pd.DataFrame:
 
 @pytest.fixture(scope="module")
 def verdicts(quick: Plan, drawn: Frames) -> pd.DataFrame:
-    return claims.table(quick.claims, drawn)
+    return claims.tabulate_verdicts(quick.claims, drawn)
 
 
 def test_every_part_finds_its_runs(quick: Plan, verdicts: pd.DataFrame) -> None:
@@ -803,9 +803,9 @@ def test_every_part_finds_its_runs_at_every_scale(scale: str) -> None:
         name: replace(claim, runs={key: run for key, run in claim.runs.items() if run.seed == 0})
         for name, claim in plan.claims.items()
     }
-    rows = claims.table(plan.claims, frames())
+    rows = claims.tabulate_verdicts(plan.claims, frames())
     assert set(of_trainings(rows, plan)["verdict"]) == {NOT_RUN}
-    rows = claims.table(plan.claims, with_random_metrics(plan))
+    rows = claims.tabulate_verdicts(plan.claims, with_random_metrics(plan))
     left_out = (rows["id"] + "." + rows["part"]).str.fullmatch(LEFT_OUT.get(scale, ""))
     assert (rows["verdict"] == NOT_RUN).tolist() == left_out.tolist()
 
@@ -814,7 +814,7 @@ def test_every_part_finds_its_runs_at_every_scale(scale: str) -> None:
 def test_one_seed_is_a_pipeline_check_only_if_the_scale_is_one(seeds, verdict):
     plan = Plan("quick", [f"seeds={seeds}", "forward_gradient.claims.B8.seeds=[0]"], only=["claims_verdicts"])
     plan.claims = {"B8": plan.claims["B8"]}
-    (row,) = claims.table(plan.claims, with_random_metrics(plan)).itertuples()
+    (row,) = claims.tabulate_verdicts(plan.claims, with_random_metrics(plan)).itertuples()
     assert (row.verdict, row.claim_verdict, row.n) == (verdict, verdict, 1)
     assert math.isfinite(row.effect)
 
@@ -849,7 +849,7 @@ def test_the_command_prints_table_and_json(capsys: pytest.CaptureFixture[str], t
 
 
 def test_power_is_estimated_from_shipped_runs(tmp_path, monkeypatch, capsys):
-    tabulate = power.table  # all claims would take half a minute
+    tabulate = power.tabulate_power  # all claims would take half a minute
     monkeypatch.setattr(power, "table", lambda known, *rest: tabulate({"B8": known["B8"]}, *rest))
     assert cli.main(["claims", "--scale", "photographs", "--power", "--results", str(tmp_path)]) == 0
     assert "\n|B8|accuracy|3|" in capsys.readouterr().out.replace(" ", "")

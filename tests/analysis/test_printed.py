@@ -45,7 +45,7 @@ LEAD = Part(
 
 
 def judge(part, cells=CELLS):
-    return printed.judge_part(part, cells, *claims.bounds(part))
+    return printed.judge_part(part, cells, *claims.get_bounds(part))
 
 
 @pytest.fixture(scope="module")
@@ -140,10 +140,10 @@ def test_shipped_verdicts_are_those_of_todays_claims(scale, plan):
         for name, part in claim.parts.items():
             row = shipped.loc[claim.id, name]
             found = judge(part, claim.cells)
-            assert (row["threshold"], row["printed_verdict"]) == (claims.threshold(part), found.verdict)
+            assert (row["threshold"], row["printed_verdict"]) == (claims.format_threshold(part), found.verdict)
             assert row["printed_effect"] == pytest.approx(found.effect, rel=1e-5, nan_ok=True)
             if len(claim.runs) <= 60 and part.arguments.get("measure") in finals:  # more runs take too long
-                effect, _ = claims.effect_of(part, evidence, claim.more_seeds)
+                effect, _ = claims.try_measuring_effect(part, evidence, claim.more_seeds)
                 assert (row["effect"], row["n"]) == (pytest.approx(effect.value, rel=1e-5, nan_ok=True), effect.n)
                 checked += not math.isnan(effect.value)
     assert checked > 10

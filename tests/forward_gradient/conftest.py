@@ -101,7 +101,7 @@ def assert_same(found: Mapping[str, Tensor], right: Mapping[str, Tensor], **clos
 
 
 def assert_as_reference(net: Net, method: Method, *, measure: bool = False, **options: object) -> Estimate:
-    one, other = (guesses.noise(method.distribution, generator(7)) for _ in range(2))
+    one, other = (guesses.make_noise_sampler(method.distribution, generator(7)) for _ in range(2))
     found = estimate(*net.everything(), method, noise=other, measure=measure, **options)
     assert_same(found.gradients, reference.estimate(*net.everything(), method, noise=one, **options))
     return found
@@ -112,7 +112,7 @@ def contributions(layer: nn.Module, inputs: Tensor, cotangent: Tensor) -> dict[s
 
     cotangent: the gradient at the layer's outputs.
     """
-    step = passes.forward(0, layer, inputs, chained=False, record_calls=True)
+    step = passes.forward_block(0, layer, inputs, chained=False, record_calls=True)
     return spaces.PerSampleWeight().to_vectors(step, cotangent)
 
 

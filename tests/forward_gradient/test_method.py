@@ -143,7 +143,7 @@ def test_a_target_that_is_a_number_is_refused() -> None:
 
 @pytest.mark.parametrize("distribution", guesses.DISTRIBUTIONS)
 def test_noise_has_unit_covariance(distribution: str) -> None:
-    drawn = guesses.noise(distribution, generator())((4000,), torch.float64, torch.device("cpu"))
+    drawn = guesses.make_noise_sampler(distribution, generator())((4000,), torch.float64, torch.device("cpu"))
     assert abs(drawn.mean()) < 0.1
     assert drawn.var() == pytest.approx(1, abs=0.1)
     assert (len(drawn.unique()) == 2) == (distribution == "rademacher")

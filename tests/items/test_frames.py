@@ -10,7 +10,7 @@ from unlocked.gossip.schedule import Schedule
 from unlocked.items import latex, measures, style
 from unlocked.items.context import Context, data_titles, describe_runs, note_learning_rate, note_of_copies
 from unlocked.items.frames import Frames
-from unlocked.items.table import Table, mean_deviation, number, tabulate
+from unlocked.items.table import Table, make_number_format, mean_deviation, tabulate
 from unlocked.optim import large_batch_factor
 from unlocked.papers.acid.items.tables import list_averagings_before_gradients
 
@@ -153,7 +153,7 @@ def test_mean_and_deviation(row: dict, text: str) -> None:
 TABLE = tabulate(
     pd.DataFrame({"n": [4, 16, 4], "name": ["a_b", "a_b", "χ₁"], "x": [0.5, None, 2.0], "word": ["u", "v", ""]}),
     "{name}",
-    {"n = {n}": number("x"), "word": "{word}".format_map},
+    {"n = {n}": make_number_format("x"), "word": "{word}".format_map},
     corner="50 %",
     notes=["≥ 1."],
 )

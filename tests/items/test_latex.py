@@ -45,10 +45,10 @@ def complaints(log: str) -> list[str]:
 
 def test_formulas() -> None:
     """Roots span their arguments and powers are raised; a caret without a number stays."""
-    assert latex.text("√(χ₁χ₂) ξ²/ε^1.5") == (
+    assert latex.escape_text("√(χ₁χ₂) ξ²/ε^1.5") == (
         r"$\sqrt{\chi_1\chi_2}$ $\xi$\textsuperscript{2}/$\varepsilon$\textsuperscript{1.5}"
     )
-    assert latex.text("χ₁ ~ n^") == r"$\chi_1$ $\sim$ n\textasciicircum{}"
+    assert latex.escape_text("χ₁ ~ n^") == r"$\chi_1$ $\sim$ n\textasciicircum{}"
 
 
 @needs_latex

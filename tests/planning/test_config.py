@@ -17,7 +17,7 @@ from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
-from unlocked.settings import Settings, Spec, build, flatten, names, nest, plain, setting
+from unlocked.settings import Settings, Spec, build, flatten, list_fields, nest, plain, setting
 
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
 
@@ -75,7 +75,7 @@ def wrong(spec: Spec) -> Iterator[Any]:
 @pytest.mark.parametrize("kind", KINDS)
 def test_every_setting_is_checked(kind: type[Run]) -> None:
     """An invalid value gives an error with the setting's dotted name, the value and any names to choose from."""
-    for name, spec in names(kind):
+    for name, spec in list_fields(kind):
         for value in wrong(spec):
             with pytest.raises(SettingError) as caught:
                 build(kind, nest({name: [value] if spec.many else value}))
@@ -232,7 +232,7 @@ def test_every_setting_but_the_runtime_is_in_the_id(kind: type[Run]) -> None:
 
     Settings that have an effect only together with others are tested together with these (`BESIDE`).
     """
-    declared = dict(names(kind))
+    declared = dict(list_fields(kind))
     for name, spec in declared.items():
         beside = {key: value for key, value in BESIDE.get(name, {}).items() if key in declared}
         plain = build(kind, nest(beside)).id
@@ -252,7 +252,7 @@ def test_runs_survive_files(kind: type[Run], tmp_path: Path) -> None:
     """A run that is written to a file and read again is equal and of the same class; the file has every setting."""
     path = tmp_path / "config.yaml"
     run = kind()
-    assert flatten(run.settings()).keys() == {"paper", *dict(names(kind))}
+    assert flatten(run.settings()).keys() == {"paper", *dict(list_fields(kind))}
     path.write_text(yaml.safe_dump(run.settings()))
     again = config.run_from_file(path)
     assert again == run

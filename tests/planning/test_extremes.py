@@ -22,7 +22,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import config, resources
 from unlocked.planning.config import ScaleHead
 from unlocked.planning.plan import Plan
-from unlocked.settings import Settings, Spec, dotted, names, specs
+from unlocked.settings import Settings, Spec, list_dotted_names, list_fields, list_specs
 from unlocked.store import integrity, record
 from unlocked.training import runner
 
@@ -33,7 +33,7 @@ QUADRATIC = {"study": "quadratic"}
 
 def numbers(cls: type[Settings]) -> Iterator[tuple[str, Spec]]:
     """Yield the name and declaration of every numeric setting, including those of nested settings."""
-    for spec in specs(cls):
+    for spec in list_specs(cls):
         if spec.nested:
             yield from numbers(spec.kind)
         elif spec.kind in (int, float):
@@ -145,7 +145,7 @@ def value(spec: Spec) -> st.SearchStrategy[Any]:
 def runs(draw: st.DrawFn) -> dict[str, Any]:
     """Draw a kind of run and values for some of its settings."""
     kind = draw(st.sampled_from(KINDS))
-    known = dict(names(kind))
+    known = dict(list_fields(kind))
     own = {name: spec.default for name, spec in known.items() if name in ("study", "engine", "method")}
     own |= {
         name: known[name].default for name in ("target", "guess") if kind.paper == "forward_gradient" and name in known
@@ -174,8 +174,12 @@ def test_any_settings_are_a_run_with_its_cost_or_one_line(asked: dict[str, Any])
         event("a run")
 
 
-OVERRIDES = [f"acid.training.{name}" for kind in PAPERS["acid"].kinds[:3] for name in sorted(dotted(kind))]
-OVERRIDES += [f"acid.{name}" for name in sorted(dotted(PAPERS["acid"].scale))] + ["seeds", "job_minutes", "about"]
+OVERRIDES = [f"acid.training.{name}" for kind in PAPERS["acid"].kinds[:3] for name in sorted(list_dotted_names(kind))]
+OVERRIDES += [f"acid.{name}" for name in sorted(list_dotted_names(PAPERS["acid"].scale))] + [
+    "seeds",
+    "job_minutes",
+    "about",
+]
 
 
 @settings(max_examples=5)

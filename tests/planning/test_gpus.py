@@ -153,7 +153,7 @@ def test_only_the_chosen_gpu_counts(old_and_new, tiny_run):
 
 def test_doctor_measures_on_a_gpu_that_works(old_and_new):
     old_and_new.setattr(doctor, "SCALES", ())
-    old_and_new.setattr(doctor, "gradient_seconds", lambda *_: 1e-3)
+    old_and_new.setattr(doctor, "time_gradient", lambda *_: 1e-3)
     assert doctor.build_report(Path("data"), Path("results"))["device"] == "cuda:1"
     assert "GPU 0 has compute capability 7.0" in said_by_doctor()
 

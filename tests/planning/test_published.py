@@ -65,7 +65,7 @@ def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> No
     """
     write(GOOD)
     values = published.read_user_values("acid")
-    digest = published.digest("acid", "table_4")
+    digest = published.digest_values("acid", "table_4")
     assert [value["value"] for value in values] == ["94.50"]
     lines = [
         "Value;deviation;Item;row;column;source;checked;",
@@ -77,7 +77,7 @@ def test_any_spreadsheet_may_have_saved_them(write: Write, tmp_path: Path) -> No
         text = text if separator == ";" else text.replace("94,50\t0,1", "94.50\t0.1")
         (tmp_path / "acid.csv").write_bytes(text.encode(encoding))
         assert published.read_user_values("acid") == values
-        assert published.digest("acid", "table_4") == digest
+        assert published.digest_values("acid", "table_4") == digest
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def results(plan: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_shares_add_up_and_an_item_alone_costs_all_its_runs(plan: Plan, results: Path) -> None:
     """Every run counts once in the total, however many figures and tables use it. Drawing takes one core."""
-    table = costs.table(plan, results)
+    table = costs.tabulate_costs(plan, results)
     read = [run for name, run in plan.default_runs.items() if plan.wanted_by[name]]
     drawing = DRAWING * len(plan.default_items) / 60
     everything = table.loc["everything"]
@@ -92,4 +92,4 @@ def test_an_empty_table_of_runs_is_as_none(tmp_path: Path, capsys: pytest.Captur
 
 def test_what_was_not_drawn_is_named(plan: Plan, tmp_path: Path) -> None:
     with pytest.raises(DataError, match=r"benchmarks/\w+\.tsv"):
-        costs.table(plan, tmp_path)
+        costs.tabulate_costs(plan, tmp_path)

@@ -120,7 +120,7 @@ def test_the_shipped_weights_are_those_of_the_shown_run_in_half_precision(traini
     pack = shipped_files.WEIGHTS / "paper.zip"
     assert travel.restore_runs(pack, tmp_path)[SHIPPED_RUN] == travel.RESTORED
     (record,) = (record for record in archive.read_as_trained(pack, tmp_path) if record.run_id == SHIPPED_RUN)
-    assert runs_table.digest(record.history) == runs_table.digest(training.record.history)
+    assert runs_table.digest_history(record.history) == runs_table.digest_history(training.record.history)
     assert len(record.series("test_accuracy")) == record.run["optim.epochs"] == 100
     weights, _ = read_weights(record.folder / "model.safetensors")
     assert {tensor.dtype for tensor in weights.values() if tensor.dim() > 1} == {torch.float16}

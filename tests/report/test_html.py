@@ -130,13 +130,13 @@ def test_a_claim_that_ran_in_part_shows_what_ran() -> None:
     """Limits do not count. A claim of which nothing else ran stays "not run"."""
     part = {"verdict": "not run", "claim_verdict": "not run", "limit": False}
     ran = part | {"verdict": "supported"}
-    assert claims.describe_so_far([part, ran | {"limit": True}, ran]) == ran | {
+    assert claims.describe_deciding_part([part, ran | {"limit": True}, ran]) == ran | {
         "claim_verdict": "supported",
         "in_part": True,
     }
-    assert claims.describe_so_far([part, ran | {"limit": True}]) == part
+    assert claims.describe_deciding_part([part, ran | {"limit": True}]) == part
     open_one = part | {"verdict": "inconclusive"}
-    assert claims.describe_so_far([part, ran, open_one]) == open_one | {
+    assert claims.describe_deciding_part([part, ran, open_one]) == open_one | {
         "claim_verdict": "inconclusive",
         "in_part": True,
     }

@@ -136,11 +136,11 @@ def test_a_table_that_a_spreadsheet_saved_is_the_same_table(path: Path, tmp_path
 def test_other_numbers_are_shown(sources: Sources, path: Path) -> None:
     """The digest includes every value except measured times. A run with another history is reported as different."""
     history = sources.frames.history.drop(columns="run")
-    assert runs_table.digest(history.assign(wall_time=0.0)) == runs_table.digest(history)
+    assert runs_table.digest_history(history.assign(wall_time=0.0)) == runs_table.digest_history(history)
     changed = history.copy()
     changed.loc[len(changed) // 2, "value"] += 1e-15
-    assert runs_table.digest(changed) != runs_table.digest(history)
-    table = runs_table.table(sources)
+    assert runs_table.digest_history(changed) != runs_table.digest_history(history)
+    table = runs_table.tabulate_runs(sources)
     text = runs_table.compare(table.assign(history=["0" * 16, *table["history"][1:]], test_accuracy=0.5), path)
     assert f"{table['run'][0]}: differs, though the machine" in text
     assert f"test_accuracy {table['test_accuracy'][0]:.6g} -> 0.5" in text
@@ -246,8 +246,8 @@ def test_runs_that_differ_in_the_seed_are_a_group() -> None:
 def test_nothing_to_compare_is_one_line(sources: Sources, path: Path, tmp_path: Path) -> None:
     """An error is raised if there are no runs here, if the table does not exist, and if the file is something else."""
     with pytest.raises(DataError, match="none of the"):
-        runs_table.compare(runs_table.table(Sources(sources.plan, tmp_path, tmp_path)), path)
+        runs_table.compare(runs_table.tabulate_runs(Sources(sources.plan, tmp_path, tmp_path)), path)
     (tmp_path / "other.csv").write_text("run,paper\nx,acid\n")
     for name in ("missing", "other"):
         with pytest.raises(DataError, match=rf"{name}\.csv: no table of runs"):
-            runs_table.compare(runs_table.table(sources), tmp_path / f"{name}.csv")
+            runs_table.compare(runs_table.tabulate_runs(sources), tmp_path / f"{name}.csv")

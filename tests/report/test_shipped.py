@@ -50,7 +50,7 @@ def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     marks = Counter(sync.choose_history_tag(one, own) for one in own.mirrored.values())
     first = [*own.finished, *own.load_unfinished(own.plan.runs)]
     assert marks == Counter({"": len(first), "history:retrained": len(own.retrained)})
-    digests = {one.run_id: runs_table.digest(one.history) for one in first}
+    digests = {one.run_id: runs_table.digest_history(one.history) for one in first}
     assert digests == listed.drop([*own.retrained]).to_dict()
 
 

@@ -212,8 +212,8 @@ def test_the_destination(monkeypatch: pytest.MonkeyPatch) -> None:
     """`WANDB_PROJECT` and `WANDB_ENTITY` are used only if the settings have their defaults."""
     monkeypatch.setenv("WANDB_PROJECT", "theirs")
     monkeypatch.setenv("WANDB_ENTITY", "lab")
-    assert logger.destination("unlocked", None) == {"project": "theirs", "entity": "lab"}
-    assert logger.destination("papers", "team") == {"project": "papers", "entity": "team"}
+    assert logger.find_destination("unlocked", None) == {"project": "theirs", "entity": "lab"}
+    assert logger.find_destination("papers", "team") == {"project": "papers", "entity": "team"}
 
 
 # online runs, with a local stand-in for W&B's server
@@ -261,11 +261,11 @@ def test_a_run_that_was_deleted_while_it_was_stopped(
 
 def test_ids_fit_and_those_that_did_stay(tiny_run: MakeRun) -> None:
     assert logger.name_training(tiny_run(), 0.5).rpartition("-")[0] == tiny_run().id
-    assert logger.fit_name("x" * 64) == "x" * 64
+    assert logger.sanitise_name("x" * 64) == "x" * 64
     unusual = {"dynamics": "released", "init": "mean_of_independent", "pairing": "availability"}
     names = {logger.name_training(tiny_run(unusual, seed=seed), 0.5) for seed in range(3)}
     assert [len(name) for name in names] == [64] * 3
-    assert logger.fit_name("a/b") != logger.fit_name("a:b") != "a:b"
+    assert logger.sanitise_name("a/b") != logger.sanitise_name("a:b") != "a:b"
 
 
 @pytest.fixture(scope="module")

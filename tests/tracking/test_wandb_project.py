@@ -32,7 +32,7 @@ def made(tmp_path_factory):
 def three(made, tmp_path):
     """Sources of three runs: one shipped with its history, one trained again with another result, one only listed."""
     own = Sources(made.plan, tmp_path / "results", shutil.copytree(made.figures, tmp_path / "figures"))
-    runs_table.table(made).head(3).to_csv(own.table_of_runs, index=False)
+    runs_table.tabulate_runs(made).head(3).to_csv(own.table_of_runs, index=False)
     archive.pack(made.records[:1], own.shipped_runs)
     again = [
         dataclasses.replace(one, history=one.history.assign(value=0.75), summary=one.summary | {"metrics": {}})
@@ -96,7 +96,7 @@ def uploaded(sources, monkeypatch, home):
 
 def test_runs_without_shipped_histories_are_marked_and_diverged_ones_in_no_mean(three, made, monkeypatch, tmp_path):
     lost = dataclasses.replace(made.records[3], summary=made.records[3].summary | {"status": "diverged"})
-    runs_table.table(made).head(4).to_csv(three.table_of_runs, index=False)
+    runs_table.tabulate_runs(made).head(4).to_csv(three.table_of_runs, index=False)
     archive.pack([made.records[0], lost], three.shipped_runs)
     there = uploaded(three, monkeypatch, tmp_path)
     assert there.pop(lost.run_id)["summary"]["status"] == "diverged"

@@ -306,7 +306,7 @@ def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
 
 def test_the_table_of_all_runs(sources: Sources) -> None:
     """Numbers are not converted to text, and settings that all runs share are left out."""
-    table = summary_run.runs(sources)
+    table = summary_run.tabulate_runs(sources)
     listed = pd.DataFrame(table.data, columns=table.columns).set_index("run")
     assert [*listed.index] == [*sources.frames.runs.index]
     runs = [sources.plan.runs[name].identity() for name in listed.index]
@@ -369,7 +369,7 @@ def test_no_history_at_all(sources: Sources, tmp_path: Path, capsys: pytest.Capt
 def test_destination_from_the_settings(sources: Sources) -> None:
     plan = Plan("quick", SMALL, {"wandb_entity": "lab", "wandb_project": "papers"}, only=["acid_figure_3"])
     own = Sources(plan, sources.results, sources.figures)
-    assert reports.destination(own) == {"entity": "lab", "project": "papers"}
+    assert reports.find_destination(own) == {"entity": "lab", "project": "papers"}
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import flow
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning import config
-from unlocked.settings import dotted, names
+from unlocked.settings import list_dotted_names, list_fields
 
 SMALL = {"data.name": "digits", "data.train_limit": 64, "data.test_limit": 16, "model.width": 0.0625, "workers": 4}
 SMALL |= {"optim.batch_size": 8, "optim.epochs": 0.5, "evaluation.points": 1, "evaluation.recalibration_batches": 1}
@@ -42,7 +42,7 @@ def list_choices():
     """Return the kinds of run that offer a choice, by paper, setting and value."""
     choices = {}
     for kind in (kind for paper in PAPERS.values() for kind in paper.kinds):
-        for name, spec in names(kind):
+        for name, spec in list_fields(kind):
             for value in (False, True) if spec.kind is bool else spec.rule.allowed() or ():
                 if name != "data.name" and (name, value) not in IMPOSSIBLE:
                     choices.setdefault((kind.paper, name, value), []).append(kind)
@@ -55,9 +55,11 @@ CHOICES = list_choices()
 def build_run(paper, name, value):
     for kind, more in itertools.product(CHOICES[paper, name, value], ENABLING):
         defaults = {
-            key: spec.default for key, spec in names(kind) if key in ("study", "engine", "method", "target", "guess")
+            key: spec.default
+            for key, spec in list_fields(kind)
+            if key in ("study", "engine", "method", "target", "guess")
         }
-        small = {key: entry for key, entry in (SMALL | NETS[paper]).items() if key in dotted(kind)}
+        small = {key: entry for key, entry in (SMALL | NETS[paper]).items() if key in list_dotted_names(kind)}
         with suppress(SettingError):
             return config.run_from({"paper": paper, **defaults, **small, **more, name: value})
     pytest.fail("no run takes this choice: add what it needs to ENABLING")

@@ -146,7 +146,7 @@ def test_the_central_square_is_used(tmp_path):
 def test_photographs_of_200_million_pixels():
     """Only the header says so, which suffices for Pillow's refusal."""
     content = saved(PHOTO, "JPEG").replace(struct.pack(">HH", 64, 96), struct.pack(">HH", 12240, 16320))
-    assert viewer.show(viewer.open_image(io.BytesIO(content)), least=128).size == (2040, 1530)
+    assert viewer.decode_to_8_bits(viewer.open_image(io.BytesIO(content)), least=128).size == (2040, 1530)
 
 
 @pytest.mark.parametrize("form", ["JPEG", "PNG", "GIF"])

@@ -169,7 +169,7 @@ def test_ten_hours_of_a_gpu_give_verdicts_on_the_main_claims(results, pretend):
         pretend(plan.possible_runs[name])
     main = {name: claim for name, claim in plan.claims.items() if claim.config.main}
     assert {claim.config.paper for claim in main.values()} == {"acid", "forward_gradient"}
-    judged = claims.table(main, Sources(plan, results, results).frames)
+    judged = claims.tabulate_verdicts(main, Sources(plan, results, results).frames)
     deciding = judged[~judged["limit"]]
     assert claims.NOT_RUN not in {*deciding["verdict"]}
     assert {*deciding["n"]} == {3}

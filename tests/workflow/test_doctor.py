@@ -16,7 +16,7 @@ from unlocked.workflow import doctor
 def test_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     """The command exits with 0; it prints the findings, with advice on problems, and the costs of each paper."""
     monkeypatch.setattr(doctor, "SCALES", ("quick",))
-    monkeypatch.setattr(doctor, "gradient_seconds", lambda *net: 1e-3)
+    monkeypatch.setattr(doctor, "time_gradient", lambda *net: 1e-3)
     monkeypatch.chdir(tmp_path)
     assert cli.main(["doctor"]) == 0
     lines = capsys.readouterr().out.splitlines()
@@ -79,12 +79,12 @@ def test_a_slow_machine_takes_longer(monkeypatch: pytest.MonkeyPatch) -> None:
     """
     monkeypatch.setattr(doctor, "usable_cores", lambda: 4)
     few = plan.Plan("quick", ["seeds=[0]", "acid.workers=[4]", "acid.largest=4"])
-    one, three, gpu = (next(doctor.costs(few, *on)) for on in ((1.0, "cpu"), (3.0, "cpu"), (1.0, "cuda")))
+    one, three, gpu = (next(doctor.estimate_costs(few, *on)) for on in ((1.0, "cpu"), (3.0, "cpu"), (1.0, "cuda")))
     assert three["hours"] == pytest.approx(3 * one["hours"])
     assert one["hours"] / 4 <= one["wall_hours"] <= one["hours"] == gpu["wall_hours"]
 
 
 def test_the_measurement_is_a_time() -> None:
     """The measured time of a gradient is positive, and shorter for the smaller network."""
-    seconds = {name: doctor.gradient_seconds(*net, "cpu") for name, net in doctor.CALIBRATION.items()}
+    seconds = {name: doctor.time_gradient(*net, "cpu") for name, net in doctor.CALIBRATION.items()}
     assert 0 < seconds["quick"] < seconds["reduced"]

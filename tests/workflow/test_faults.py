@@ -21,7 +21,7 @@ import pytest
 from comparison import assert_same_records
 from flow import LITTLE, environment, finish, workflow
 from unlocked import cli
-from unlocked.errors import StorageError, storage_error
+from unlocked.errors import StorageError, to_storage_error
 from unlocked.papers.run import Run
 from unlocked.store import integrity, record
 from unlocked.tracking import logger
@@ -263,16 +263,18 @@ def test_a_read_only_folder_is_one_line(read_only: Path, long_run: Run, config_f
 
 def test_failed_writes_are_told_from_other_failures(tmp_path: Path) -> None:
     """Only a full disk or missing permissions become a `StorageError`, also if torch reports them in its own words."""
-    assert "space" in str(storage_error(OSError(28, "No space left on device"), tmp_path))
-    assert str(tmp_path) in str(storage_error(PermissionError(13, "Permission denied", str(tmp_path / "a")), tmp_path))
-    other = storage_error(PermissionError(13, "Permission denied", "/elsewhere/b"), tmp_path)
+    assert "space" in str(to_storage_error(OSError(28, "No space left on device"), tmp_path))
+    assert str(tmp_path) in str(
+        to_storage_error(PermissionError(13, "Permission denied", str(tmp_path / "a")), tmp_path)
+    )
+    other = to_storage_error(PermissionError(13, "Permission denied", "/elsewhere/b"), tmp_path)
     assert isinstance(other, StorageError)
     assert "/elsewhere/b" in str(other)
-    assert storage_error(RuntimeError("[enforce fail at inline_container.cc:672] . unexpected pos"), tmp_path)
-    assert storage_error(RuntimeError("shapes do not fit"), tmp_path) is None
+    assert to_storage_error(RuntimeError("[enforce fail at inline_container.cc:672] . unexpected pos"), tmp_path)
+    assert to_storage_error(RuntimeError("shapes do not fit"), tmp_path) is None
     shared = "unable to allocate shared memory(shm) for file </torch_1_2_0>: No space left on device (28)"
-    assert "/dev/shm: No space left on device; " in str(storage_error(RuntimeError(shared), tmp_path))
-    assert storage_error(FileNotFoundError(2, "No such file"), tmp_path) is None
+    assert "/dev/shm: No space left on device; " in str(to_storage_error(RuntimeError(shared), tmp_path))
+    assert to_storage_error(FileNotFoundError(2, "No such file"), tmp_path) is None
 
 
 # data and tracking

@@ -33,7 +33,14 @@ with errors_as_one_line():
     from unlocked.planning.resources import estimate_job
     from unlocked.store.catalogue import Catalogue
     from unlocked.workflow.check import CHECK
-    from unlocked.workflow.choice import GROUPS, can_use_threads, choose_work, list_chosen_runs, list_items, list_waiting
+    from unlocked.workflow.choice import (
+        GROUPS,
+        can_use_threads,
+        choose_work,
+        list_chosen_runs,
+        list_items,
+        list_waiting,
+    )
     from unlocked.workflow.setup import read_setup
 
     SETUP = read_setup(config)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 
-def atomically(path: Path, write: Callable[[Path], Any]) -> Path:
+def write_atomically(path: Path, write: Callable[[Path], Any]) -> Path:
     """Create a file with `write(temporary_path)` and rename it to `path` once it is complete. Returns `path`."""
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{os.getpid()}{path.suffix}")

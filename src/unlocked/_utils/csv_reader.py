@@ -6,7 +6,7 @@ import csv
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from unlocked.errors import DataError, named
+from unlocked.errors import DataError, format_with_type
 
 
 def read_rows(
@@ -28,7 +28,7 @@ def read_rows(
         lines = path.read_text(encoding="utf-8-sig").splitlines(keepends=True)
         separator = csv.Sniffer().sniff("".join(lines[:1]), delimiters=",;\t|").delimiter
     except (OSError, UnicodeDecodeError, csv.Error) as error:
-        raise DataError(f"{path}: no {what} ({named(error)}): save it as 'CSV UTF-8'; it {right}") from None
+        raise DataError(f"{path}: no {what} ({format_with_type(error)}): save it as 'CSV UTF-8'; it {right}") from None
     reader = csv.reader(lines, delimiter=separator)
     rows = ([" ".join(cell.split()) for cell in row] for row in reader)
     names = [name.lower() for name in next(rows)]

@@ -79,36 +79,36 @@ KINDS = {  # prefix of a claim's sentence, by kind
 WORST_FIRST = (NOT_SUPPORTED, NOT_RUN, PIPELINE_CHECK, FEW_SEEDS, NO_DIFFERENCE, INCONCLUSIVE, SUPPORTED)
 
 
-def bounds(part: Part) -> tuple[float, float]:
+def get_bounds(part: Part) -> tuple[float, float]:
     """Return the lower and upper end of the range in which the effect should lie; one of them may be infinite."""
     if part.between is not None:
         return part.between[0], part.between[1]
     return -math.inf if part.above is None else part.above, math.inf if part.below is None else part.below
 
 
-def threshold(part: Part) -> str:
+def format_threshold(part: Part) -> str:
     """Format a part's threshold, e.g. `< 1`, `> 0 (margin 0.3)` or `0.8 to 1.25`."""
-    low, high = bounds(part)
+    low, high = get_bounds(part)
     if math.isfinite(low) and math.isfinite(high):
         return f"{low:g} to {high:g}"
     side = f"< {high:g}" if math.isinf(low) else f"> {low:g}"
     return side if part.margin is None else f"{side} (margin {part.margin:g})"
 
 
-def margins(part: Part) -> tuple[float, float] | None:
+def get_margins(part: Part) -> tuple[float, float] | None:
     """Return the range around the threshold in which an effect counts as no difference, or None without a margin.
 
     For ratios the margin is relative: the range is from threshold / (1 + margin) to threshold * (1 + margin).
     """
     if part.margin is None:
         return None
-    edge = next(filter(math.isfinite, bounds(part)))
+    edge = next(filter(math.isfinite, get_bounds(part)))
     if part.unit == "ratio":
         return edge / (1 + part.margin), edge * (1 + part.margin)
     return edge - part.margin, edge + part.margin
 
 
-def verdict(effect: Effect, part: Part, holds: float, fails: float, *, scale_seeds: int = 0) -> str:
+def decide_verdict(effect: Effect, part: Part, holds: float, fails: float, *, scale_seeds: int = 0) -> str:
     """Return the verdict on one part.
 
     `holds` and `fails` are the p-values of the tests that the effect lies inside and outside the claimed range; `fails`
@@ -123,7 +123,7 @@ def verdict(effect: Effect, part: Part, holds: float, fails: float, *, scale_see
 
 def is_within_margin(effect: Effect, part: Part) -> bool:
     """Check whether the effect lies significantly within the part's margin around the threshold."""
-    same = margins(part)
+    same = get_margins(part)
     return effect.n >= FEWEST and same is not None and effect.inside(*same) < LEVEL
 
 
@@ -132,7 +132,7 @@ def combine_verdicts(verdicts: Iterable[str]) -> str:
     return min(verdicts, key=WORST_FIRST.index, default=NOT_RUN)
 
 
-def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) -> tuple[Effect, str | None]:
+def try_measuring_effect(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) -> tuple[Effect, str | None]:
     """Return a part's effect and None. If it cannot be computed, return an empty effect and the verdict.
 
     If some runs with `more_seeds` have no record, none of these seeds counts.
@@ -142,7 +142,7 @@ def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) 
     except (NotRun, RunMismatchError) as problem:
         if more_seeds:
             first = ~evidence.frames.column("seed").isin(more_seeds)
-            return effect_of(part, Evidence(evidence.frames.where(first)))
+            return try_measuring_effect(part, Evidence(evidence.frames.where(first)))
         return Effect(note=str(problem) if isinstance(problem, NotRun) else NO_SUCH_RUNS), NOT_RUN
     except Undefined as problem:
         return Effect(note=str(problem)), INCONCLUSIVE
@@ -150,21 +150,26 @@ def effect_of(part: Part, evidence: Evidence, more_seeds: Collection[int] = ()) 
 
 def judge_claim(claim: Claim, evidence: Evidence) -> list[dict[str, Any]]:
     """Judge a claim; returns one dictionary per part, with those `COLUMNS` that describe parts, and `claim_verdict`."""
-    effects = {name: effect_of(part, evidence, claim.more_seeds) for name, part in claim.parts.items()}
-    alone = {name: effects[name][0].outside(*bounds(part)) for name, part in claim.parts.items()}
+    effects = {name: try_measuring_effect(part, evidence, claim.more_seeds) for name, part in claim.parts.items()}
+    alone = {name: effects[name][0].outside(*get_bounds(part)) for name, part in claim.parts.items()}
     must_hold = [name for name, part in claim.parts.items() if not part.limit]
     refuted = alone | dict(zip(must_hold, inference.adjust_by_holm([alone[name] for name in must_hold]), strict=True))
     rows = []
     for name, part in claim.parts.items():
         (effect, none) = effects[name]
-        holds = effects[name][0].inside(*bounds(part))
-        about: dict[str, Any] = {"part": name, "statistic": part.says, "unit": part.unit, "threshold": threshold(part)}
+        holds = effects[name][0].inside(*get_bounds(part))
+        about: dict[str, Any] = {
+            "part": name,
+            "statistic": part.says,
+            "unit": part.unit,
+            "threshold": format_threshold(part),
+        }
         about |= {"effect": effect.value, "low": effect.low, "high": effect.high, "n": effect.n, "p": holds}
-        judged = none or verdict(effect, part, holds, refuted[name], scale_seeds=len(claim.scale_seeds))
+        judged = none or decide_verdict(effect, part, holds, refuted[name], scale_seeds=len(claim.scale_seeds))
         about |= {"verdict": judged, "limit": part.limit}
         corrected = alone[name] < LEVEL <= refuted[name] and effect.n >= FEWEST
         about |= {"reason": explain_result(effect, part, corrected), "caveat": part.caveat}
-        finding = printed.judge_part(part, claim.cells, *bounds(part))
+        finding = printed.judge_part(part, claim.cells, *get_bounds(part))
         about |= {f"printed_{key}": value for key, value in vars(finding).items()}
         rows.append(about | {"printed_refusal": " ".join(part.printed.refused.split())})
     whole = combine_verdicts(row["verdict"] for row in rows if not row["limit"])
@@ -187,13 +192,13 @@ def explain_result(effect: Effect, part: Part, corrected: bool) -> str:
     return "; ".join(filter(None, remarks))
 
 
-def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
+def tabulate_verdicts(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
     """Judge claims by those of their runs that are in `frames`; returns one row per part, with `COLUMNS`."""
     rows = []
     for name, claim in claims.items():
         config = claim.config
         parts = judge_claim(claim, Evidence.of(claim.runs, frames))
-        about = {"id": name, "conditions": conditions(claim)}
+        about = {"id": name, "conditions": describe_conditions(claim)}
         about |= {key: getattr(config, key) for key in ("paper", "kind", "claim", "source")}
         theirs = (part["printed_verdict"] for part in parts if not part["limit"])
         about["claim_printed_verdict"] = min(theirs, key=printed.WORST_FIRST.index)
@@ -201,7 +206,7 @@ def table(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
     return pd.DataFrame(rows, columns=list(COLUMNS))
 
 
-def conditions(claim: Claim) -> str:
+def describe_conditions(claim: Claim) -> str:
     """Return the claim's conditions as text, with the values that its runs have for the claim's `settings`."""
     stated = " ".join(f"{claim.config.conditions} {claim.config.note}".split())
     values = []
@@ -218,7 +223,7 @@ def conditions(claim: Claim) -> str:
 
 
 def read(path: Path) -> pd.DataFrame:
-    """Read the result of `table` from its CSV file; returns no rows if the file does not exist.
+    """Read the result of `tabulate_verdicts` from its CSV file; returns no rows if the file does not exist.
 
     Raises `DataError` if columns are missing or the file has a newer format.
     """
@@ -226,13 +231,13 @@ def read(path: Path) -> pd.DataFrame:
         return pd.DataFrame(columns=list(COLUMNS))
     numbers = ("effect", "low", "high", "printed_effect", "printed_pairs", "printed_hold")
     rows = pd.read_csv(path, keep_default_na=False, na_values=dict.fromkeys(numbers, ""))
-    rows = _complete(migrations.upgrade_table(rows, path, kind="published", p=math.nan, limit=False))
+    rows = _add_missing_columns(migrations.upgrade_table(rows, path, kind="published", p=math.nan, limit=False))
     if missing := [name for name in COLUMNS if name not in rows]:
         raise DataError(f"{path}: has no column {missing[0]}; delete it and build the claims again")
     return rows[list(COLUMNS)].assign(limit=rows["limit"].astype(str) == "True")  # an empty cell means False
 
 
-def _complete(rows: pd.DataFrame) -> pd.DataFrame:
+def _add_missing_columns(rows: pd.DataFrame) -> pd.DataFrame:
     """Add the columns of `LATER` to stored verdicts, and fill their empty cells."""
     later = rows.reindex(columns=list(LATER)).astype(object)
     filled = {name: later[name].where(later[name].notna() & (later[name] != ""), LATER[name]) for name in LATER}
@@ -250,11 +255,11 @@ def read_bounds(asked: str) -> tuple[float, float]:
     return float(low), float(high)
 
 
-def interval_text(effect: float, low: float, high: float, asked: str = "") -> str:
+def format_interval(effect: float, low: float, high: float, asked: str = "") -> str:
     """Format an effect with its interval, e.g. `0.61 [0.58, 0.64]`, or a dash if there is no effect.
 
     Numbers have three significant digits. An end of the interval gets more if it would otherwise look equal to `asked`,
-    a threshold as formatted by `threshold`.
+    a threshold as formatted by `format_threshold`.
     """
     if math.isnan(effect):
         return NONE
@@ -271,14 +276,14 @@ def format_distinct(value: float, edges: Collection[float]) -> str:
     return next(text for text in texts if float(text) == value or float(text) not in edges)
 
 
-def by_claim(rows: pd.DataFrame) -> list[list[dict[str, Any]]]:
-    """Group the rows of `table` by claim, the papers' claims first.
+def group_by_claim(rows: pd.DataFrame) -> list[list[dict[str, Any]]]:
+    """Group the rows of `tabulate_verdicts` by claim, the papers' claims first.
 
     Adds as texts our effect (`interval`), the paper's (`printed`) and the threshold (`claimed`).
     """
     grouped: dict[str, list[dict[str, Any]]] = {}
-    for part in _complete(rows).to_dict("records"):
-        part["interval"] = interval_text(part["effect"], part["low"], part["high"], part["threshold"])
+    for part in _add_missing_columns(rows).to_dict("records"):
+        part["interval"] = format_interval(part["effect"], part["low"], part["high"], part["threshold"])
         part["claimed"] = part["threshold"].replace("-", "−")
         part["printed"] = _format_printed(part)
         grouped.setdefault(part["id"], []).append(part)
@@ -290,7 +295,7 @@ def _format_printed(part: Mapping[str, Any]) -> str:
     if math.isnan(part["printed_effect"]):
         return ""
     pairs = f", {part['printed_hold']} of {part['printed_pairs']} pairs" if part["printed_pairs"] > 1 else ""
-    return interval_text(part["printed_effect"], math.nan, math.nan) + pairs
+    return format_interval(part["printed_effect"], math.nan, math.nan) + pairs
 
 
 def format_printed_verdict(part: Mapping[str, Any]) -> str:
@@ -298,12 +303,12 @@ def format_printed_verdict(part: Mapping[str, Any]) -> str:
     return ": ".join(filter(None, (part["printed_verdict"], part["printed"])))
 
 
-def caveats(parts: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def list_limits(parts: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Return the parts that show where a claim stops holding, if they were run."""
     return [part for part in parts if part["caveat"] and part["verdict"] != NOT_RUN]
 
 
-def statement(part: dict[str, Any]) -> str:
+def format_statement(part: dict[str, Any]) -> str:
     """Return the claim's sentence, with a prefix if it is not a claim of the papers."""
     return str(KINDS[part["kind"]] + part["claim"])
 
@@ -324,7 +329,7 @@ def deciding_part(parts: list[dict[str, Any]]) -> dict[str, Any]:
     return next((part for part in must_hold if part["verdict"] == part["claim_verdict"]), must_hold[0])
 
 
-def describe_so_far(parts: list[dict[str, Any]]) -> dict[str, Any]:
+def describe_deciding_part(parts: list[dict[str, Any]]) -> dict[str, Any]:
     """Describe the part that decided a claim.
 
     If the claim has no verdict yet because parts were not run, those that were run decide, and `in_part` is set.
@@ -344,12 +349,12 @@ def as_table(rows: pd.DataFrame) -> Table:
     """
     cells: list[tuple[str, ...]] = []
     notes = []
-    for parts in by_claim(rows):
+    for parts in group_by_claim(rows):
         claim = parts[0]
         parts = list({(label_part(part), part["claimed"]): part for part in parts}.values())
         parts.sort(key=lambda part: bool(part["limit"]))
         theirs = claim["claim_printed_verdict"] or NONE
-        cells.append((claim["id"], statement(claim), "", "", "", claim["claim_verdict"], theirs))
+        cells.append((claim["id"], format_statement(claim), "", "", "", claim["claim_verdict"], theirs))
         for part in parts:
             ours = (part["interval"], str(part["n"]), part["claimed"], part["verdict"])
             cells.append(("", label_part(part), *ours, format_printed_verdict(part) or NONE))
@@ -384,8 +389,8 @@ def label_part(part: Mapping[str, Any]) -> str:
 def as_text(rows: pd.DataFrame) -> str:
     """Format verdicts for a terminal: a line with each claim and its verdict, followed by a line per part."""
     lines = []
-    for parts in by_claim(rows):
-        lines.append(f"{parts[0]['id']}  {parts[0]['claim_verdict']}: {statement(parts[0])}")
+    for parts in group_by_claim(rows):
+        lines.append(f"{parts[0]['id']}  {parts[0]['claim_verdict']}: {format_statement(parts[0])}")
         for part in parts:
             text = "      {verdict}: {statistic}: {interval}, seeds: {n}, claimed {claimed}".format(**part)
             if part["limit"]:

@@ -25,7 +25,7 @@ from unlocked.planning.schema import Part
 HEADER = ("claim", "part", "seeds", "effect", "deviation", "seeds: effect", "seeds: no difference", "detectable")
 
 
-def table(all_claims: Mapping[str, Claim], frames: Frames, head: ScaleHead) -> pd.DataFrame:
+def tabulate_power(all_claims: Mapping[str, Claim], frames: Frames, head: ScaleHead) -> pd.DataFrame:
     """Return a row per part that has runs: seeds needed for a power of 0.8, and what the scale's seeds can detect."""
     rows = []
     for name, claim in all_claims.items():
@@ -42,7 +42,7 @@ def measure_complete_seeds(part: Part, evidence: Evidence) -> Effect:
     """Return a part's effect over the seeds that have all their runs. Verdicts do not use it."""
 
     def of(seeds: list[int]) -> Effect:
-        return claims.effect_of(part, Evidence(evidence.frames.select(seed=seeds)))[0]
+        return claims.try_measuring_effect(part, Evidence(evidence.frames.select(seed=seeds)))[0]
 
     if not statistics.is_paired(part.statistic):  # no run adds to it
         return Effect()
@@ -58,10 +58,10 @@ def format_needed_seeds(part: Part, effect: Effect, seeds: int) -> tuple[object,
     deviation = effect.error * math.sqrt(effect.n)
     if not deviation > 0:
         return effect.n, effect.value, None, None, None, None
-    edges = [effect.tested(edge) for edge in claims.bounds(part) if math.isfinite(edge)]
+    edges = [effect.tested(edge) for edge in claims.get_bounds(part) if math.isfinite(edge)]
     distance = min(abs(effect.tested(effect.value) - edge) for edge in edges)
     find = inference.count_needed_seeds(distance, deviation)
-    ends = [effect.tested(end) for end in claims.margins(part) or ()]
+    ends = [effect.tested(end) for end in claims.get_margins(part) or ()]
     none = inference.count_needed_seeds(np.ptp(ends) / 2, deviation, inference.power_of_equivalence) if ends else None
     return effect.n, effect.value, deviation, find, none, inference.smallest_detectable_effect(deviation, seeds)
 

@@ -217,11 +217,11 @@ def ratio(evidence: Evidence, *, measure: str, of: Settings, to: Settings, again
     both reach, which is 2 % above the higher of their lowest losses.
     """
     if measure != "time_to_loss":
-        return quotient(evidence.value(measure, of), evidence.value(against or measure, to))
+        return divide_measures(evidence.value(measure, of), evidence.value(against or measure, to))
     slow = evidence.one(of)
     fast = evidence.one(to)
     if slow.diverged or fast.diverged:
-        return quotient(*(math.inf if run.diverged else 1.0 for run in (slow, fast)))
+        return divide_measures(*(math.inf if run.diverged else 1.0 for run in (slow, fast)))
     loss = SLACK * max(measures.lowest_loss(run).iloc[0] for run in (slow, fast))  # both runs reach this loss
     waited, needed = (measures.time_to_loss(run, loss).iloc[0] for run in (slow, fast))
     if needed == 0:
@@ -229,7 +229,7 @@ def ratio(evidence: Evidence, *, measure: str, of: Settings, to: Settings, again
     return waited / needed
 
 
-def quotient(upper: float, lower: float) -> float:
+def divide_measures(upper: float, lower: float) -> float:
     """Divide two measures, each of which may be infinite; returns NaN if both are."""
     return math.nan if math.isinf(upper) and math.isinf(lower) else upper / lower
 
@@ -240,7 +240,7 @@ def ratio_growth(
 ) -> float:
     """Return `ratio` with the settings `after`, divided by `ratio` with the settings `before`."""
     late, early = (ratio(evidence, measure=measure, of={**of, **case}, to={**to, **case}) for case in (after, before))
-    return quotient(late, early)
+    return divide_measures(late, early)
 
 
 @statistic()
@@ -314,7 +314,7 @@ def average_differences(pairs: Sequence[tuple[float, float]]) -> float:
 
 def average_ratios(pairs: Sequence[tuple[float, float]]) -> float:
     """Return the geometric mean of first divided by second."""
-    return float(math.prod(quotient(*pair) for pair in pairs) ** (1 / len(pairs)))
+    return float(math.prod(divide_measures(*pair) for pair in pairs) ** (1 / len(pairs)))
 
 
 AVERAGES = {"mean_difference": average_differences, "mean_ratio": average_ratios}  # also apply to printed cells

@@ -42,7 +42,7 @@ SYMBOLS = {"√(χ₁χ₂)": r"$\sqrt{\chi_1\chi_2}$", "χ₁": r"$\chi_1$", "�
 
 def judge_claims(context: Context) -> pd.DataFrame:
     """Judge all claims; both the table and the figure are made from the result."""
-    return claims.table(context.claims, context.frames).assign(format=migrations.FORMAT)
+    return claims.tabulate_verdicts(context.claims, context.frames).assign(format=migrations.FORMAT)
 
 
 @drawn_from(judge_claims)
@@ -57,7 +57,9 @@ def effects(numbers: pd.DataFrame, context: Context) -> Canvas:  # noqa: ARG001
 
     Claims that were not run are left out, unless none was run. Hollow markers show claims with parts that were not run.
     """
-    decided = pd.DataFrame([{"in_part": False} | claims.describe_so_far(parts) for parts in claims.by_claim(numbers)])
+    decided = pd.DataFrame(
+        [{"in_part": False} | claims.describe_deciding_part(parts) for parts in claims.group_by_claim(numbers)]
+    )
     ran = decided[decided["verdict"] != claims.NOT_RUN]
     shown = decided if ran.empty else ran
     sides = [*map(claims.read_bounds, shown["threshold"])]
@@ -125,8 +127,10 @@ def draw_row(ax: Axes, y: int, row: Any, span: tuple[float, float]) -> None:
             ax.plot(edge, y, arrow, color=color, markersize=4, clip_on=False)
     look = {"markerfacecolor": "white"} if row.in_part else {"markeredgecolor": "white", "markeredgewidth": 0.4}
     ax.plot(row.effect, y, marker, color=color, markersize=4.5, **look)
-    text = row.verdict if math.isnan(row.effect) else claims.interval_text(row.effect, row.low, row.high, row.threshold)
-    _write_beside(ax, y, text, claims.interval_text(row.printed_effect, math.nan, math.nan))
+    text = (
+        row.verdict if math.isnan(row.effect) else claims.format_interval(row.effect, row.low, row.high, row.threshold)
+    )
+    _write_beside(ax, y, text, claims.format_interval(row.printed_effect, math.nan, math.nan))
 
 
 def _write_beside(ax: Axes, y: float, ours: str, theirs: str, **look: Any) -> None:

@@ -74,23 +74,23 @@ def without_hooks(parameters: Iterable[Tensor]) -> Iterator[None]:
 _wrapper_count = 0
 
 
-def _count_wrapper(module: Module, _: str, __: Module | None) -> None:
+def _count_ddp_wrapper(module: Module, _: str, __: Module | None) -> None:
     global _wrapper_count
     if issubclass(type(module), DistributedDataParallel):
         _wrapper_count += 1
 
 
 @functools.cache
-def _start_counting() -> None:
+def _start_counting_ddp_wrappers() -> None:
     """Begin to count DistributedDataParallel wrappers: each registers the module that it wraps."""
-    register_module_module_registration_hook(_count_wrapper)
+    register_module_module_registration_hook(_count_ddp_wrapper)
 
 
-def count_wrappers() -> int:
+def count_ddp_wrappers() -> int:
     """Return a counter that grows with each new DistributedDataParallel. It is 0 without other processes."""
     if not (distributed.is_available() and distributed.is_initialized() and distributed.get_world_size() > 1):
         return 0
-    _start_counting()
+    _start_counting_ddp_wrappers()
     return _wrapper_count + 1
 
 

@@ -144,7 +144,7 @@ def estimate(
         measure,
         update_statistics,
         precision,
-        noise or guesses.noise(method.distribution, generator),
+        noise or guesses.make_noise_sampler(method.distribution, generator),
         probes or (),
         guess_states or (),
         _relay or Relay(),
@@ -289,7 +289,7 @@ class _Estimation:
     def _forward(self, index: int, inputs: Tensor) -> BlockPass:
         is_last = index == self.last
         with torch.set_grad_enabled(self.method.trains_blocks or is_last):
-            return passes.forward(
+            return passes.forward_block(
                 index,
                 self.blocks[index],
                 inputs,

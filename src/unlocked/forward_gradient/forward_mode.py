@@ -26,7 +26,7 @@ from unlocked.forward_gradient.passes import (
     cast_for,
     compute_auxiliary_loss,
     frozen_statistics,
-    run,
+    run_module,
     uses_batch_statistics,
 )
 from unlocked.forward_gradient.spaces import Space, Vector
@@ -88,7 +88,7 @@ def directional_derivatives(
         def compute_losses(moved: Any) -> Tensor:
             features = perturbation.outputs(moved)
             for module in tail[:-1]:
-                features = run(module, features)
+                features = run_module(module, features)
             if compares_samples:
                 return compute_auxiliary_loss(tail[-1], features, labels, loss)[0]
             features, converted = cast_for(tail[-1], features, labels)

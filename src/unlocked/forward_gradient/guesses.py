@@ -129,7 +129,7 @@ register(Guess("frozen", "frozen blocks", "#999999", "nothing", only_with="globa
 BUILT_IN.update(GUESSES)
 
 
-def noise(distribution: str = "gaussian", generator: torch.Generator | None = None) -> Draw:
+def make_noise_sampler(distribution: str = "gaussian", generator: torch.Generator | None = None) -> Draw:
     """Return a function that draws a tensor of `distribution` from `generator`, or from torch's global one if None."""
     import torch
 
@@ -149,9 +149,9 @@ def redraw_(auxiliaries: Sequence[nn.Module], seed: int | None, *names: str | in
         auxiliaries: The K auxiliary nets.
         seed: The seed of the new weights; torch's global generators then keep their state. None: draw from those.
         *names: Further parts of the seed, such as the number of the step.
-        init: How the weights are initialised, see `models.draw_`.
+        init: How the weights are initialised, see `models.reinitialise_`.
     """
-    from unlocked.vision.models import draw_, fresh_weights
+    from unlocked.vision.models import fresh_weights, reinitialise_
 
     for index, module in enumerate(list(auxiliaries)[:-1]):
         for layer in module.modules():
@@ -159,4 +159,4 @@ def redraw_(auxiliaries: Sequence[nn.Module], seed: int | None, *names: str | in
                 right = "cannot be drawn anew for the guess: give it a method reset_parameters(), or take fixed_ntk"
                 raise SettingError("layer", type(layer).__name__, right)
         with fresh_weights(seed, "redraw", index, *names, parameters=module.parameters()):
-            draw_(module, init)
+            reinitialise_(module, init)

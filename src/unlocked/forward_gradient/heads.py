@@ -14,8 +14,8 @@ from unlocked.errors import SettingError
 from unlocked.forward_gradient import side_inputs
 from unlocked.forward_gradient.passes import compute_block_inputs
 from unlocked.vision import auxiliary
-from unlocked.vision.models import dense
-from unlocked.vision.predsim import Predsim, Spread, for_maps
+from unlocked.vision.models import build_dense
+from unlocked.vision.predsim import Predsim, Spread, build_for_maps
 
 Shape = Sequence[int]  # of one sample: (features,), (tokens, features), a `Signal` or (channels, height, width)
 
@@ -93,7 +93,7 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor | None = None, **side: An
         if not (is_lazy(tensor) or tensor.is_inference())
     ]
     lazy_modules = [module for module, buffers in saved_buffers if is_lazy(buffers.get("running_mean"))]
-    with TorchGenerators([inputs.device]).forked(), side_inputs.passing(side, blocks):
+    with TorchGenerators([inputs.device]).forked(), side_inputs.passing_side_inputs(side, blocks):
         sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
     for module, buffers in saved_buffers:
         module._buffers.update(buffers)
@@ -194,7 +194,7 @@ def predsim(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
 
 def _build_predsim(shape: Shape, classes: int) -> nn.Module:
     if len(shape) == 3:
-        return for_maps(shape[0], shape[1:], classes)
+        return build_for_maps(shape[0], shape[1:], classes)
     classifier = _build_head("linear", shape, classes)
     embedding = nn.Linear(shape[-1], shape[-1], bias=False)
     return Predsim(nn.Sequential(embedding, SpreadOverTokens()) if len(shape) == 2 else embedding, classifier)
@@ -202,7 +202,7 @@ def _build_predsim(shape: Shape, classes: int) -> nn.Module:
 
 def _build_head(name: str, shape: Shape, classes: int, hidden: int = 0) -> nn.Module:
     if len(shape) == 1 and name != "cnn":
-        return nn.Linear(*shape, classes) if name == "linear" else dense(*shape, hidden, hidden, hidden, classes)
+        return nn.Linear(*shape, classes) if name == "linear" else build_dense(*shape, hidden, hidden, hidden, classes)
     if isinstance(shape, Signal) and name != "cnn":
         return nn.Sequential(nn.AdaptiveAvgPool1d(1), nn.Flatten(), _build_head(name, shape[:1], classes, hidden))
     if len(shape) == 2 and name != "cnn":

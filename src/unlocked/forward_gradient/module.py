@@ -18,12 +18,12 @@ from torch.nn.functional import cross_entropy
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, side_inputs
-from unlocked.forward_gradient.accumulate import attach_gradients, count_wrappers, is_in_ddp, without_hooks
+from unlocked.forward_gradient.accumulate import attach_gradients, count_ddp_wrappers, is_in_ddp, without_hooks
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
 from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.measures import Measures
 from unlocked.forward_gradient.method import Method
-from unlocked.forward_gradient.passes import Loss, fill_absent, run, trainable, uncompiled
+from unlocked.forward_gradient.passes import Loss, fill_absent, get_trainable, run_module, uncompiled
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
 
@@ -149,10 +149,10 @@ class ForwardGradient(nn.Module):
         inputs, side = self._check_batch(inputs, side)
         if labels is not None and torch.is_grad_enabled():
             return uncompiled(self._compute_loss)(inputs, labels, side)
-        with side_inputs.passing(side, [self.blocks, self.auxiliaries]):
+        with side_inputs.passing_side_inputs(side, [self.blocks, self.auxiliaries]):
             for block in self.blocks:
-                inputs = run(block, inputs)
-            logits = run(self.auxiliaries[-1], inputs, "auxiliary")
+                inputs = run_module(block, inputs)
+            logits = run_module(self.auxiliaries[-1], inputs, "auxiliary")
         if labels is not None:
             return self.loss(logits, labels)
         is_estimate = (self.method.target, self.method.guess) != ("global", "global")
@@ -188,7 +188,7 @@ class ForwardGradient(nn.Module):
             SettingError: If the net is wrapped in DistributedDataParallel, which would not average these gradients, or
                 if the estimate cannot be computed.
         """
-        if self._ddp_checked_at != (count := count_wrappers()):
+        if self._ddp_checked_at != (count := count_ddp_wrappers()):
             if is_in_ddp(self.parameters()):
                 right = "is not averaged; let ddp = DistributedDataParallel(net); call ddp(inputs, labels).backward()"
                 raise SettingError("backward", "in DistributedDataParallel", right)
@@ -247,8 +247,8 @@ class ForwardGradient(nn.Module):
         if not self.method.trains_auxiliaries or len(self._auxiliary_states) > UNTRAINED_STEPS:
             return
         *local, classifier = self._pad_with_classifier(self.auxiliaries)
-        net_parameters = trainable(nn.ModuleList([self.blocks, classifier])).values()
-        if not (auxiliary_parameters := {*trainable(nn.ModuleList(local)).values()} - {*net_parameters}):
+        net_parameters = get_trainable(nn.ModuleList([self.blocks, classifier])).values()
+        if not (auxiliary_parameters := {*get_trainable(nn.ModuleList(local)).values()} - {*net_parameters}):
             return
         # Fused optimisers leave the versions as they are, and small steps the norms.
         state = sum(p._version for p in net_parameters), float(nn.utils.get_total_norm(net_parameters))
@@ -277,7 +277,7 @@ class ForwardGradient(nn.Module):
         device = inputs.device.type
         is_autocast = torch.is_autocast_enabled(device) and torch.get_autocast_dtype(device) == torch.bfloat16
         is_autocast = is_autocast and self.method.mode == "projection"
-        side_context = side_inputs.passing(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes])
+        side_context = side_inputs.passing_side_inputs(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes])
         with (
             without_hooks(self.parameters()),
             side_context,

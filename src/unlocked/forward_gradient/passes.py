@@ -76,7 +76,7 @@ class BlockPass:
     vectors: dict[str, Any] = field(default_factory=dict)  # target as vectors of the space, keyed by name
 
     def __post_init__(self) -> None:
-        self.parameters = trainable(self.block)
+        self.parameters = get_trainable(self.block)
 
     def backpropagate(self, cotangent: Tensor, places: Sequence[Tensor | GradientEdge] = ()) -> Sequence[Tensor | None]:
         """Backpropagate `cotangent` from the outputs to `places` in the graph.
@@ -116,7 +116,7 @@ class BlockPass:
         return {name: gradient for name, gradient in gradients.items() if id(self.parameters[name]) in used}
 
 
-def forward(
+def forward_block(
     index: int,
     block: nn.Module,
     inputs: Tensor,
@@ -151,14 +151,14 @@ def forward(
             stack.enter_context(saved_tensors_hooks(lambda _: None, lambda nothing: nothing))
         calls = stack.enter_context(_record_calls(block, len(inputs))) if record_calls else []
         stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast))
-        outputs = run(block, copy_if_modified(block, inputs))
+        outputs = run_module(block, copy_if_modified(block, inputs))
     check_no_foreign_leaves(f"block {index}", block, inputs, outputs)
     if is_autocast:
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
     return BlockPass(index, block, inputs, outputs, calls, precision)
 
 
-def run(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor:
+def run_module(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor:
     """Return the outputs of a block, or another `kind` of module. Raises `SettingError` if they are not one tensor."""
     outputs = pick_logits(module(inputs))
     if not isinstance(outputs, Tensor):
@@ -260,8 +260,8 @@ def run_head(
         error: Also compute the gradient at the logits.
     """
     leaf = outputs.detach().requires_grad_(gradient and is_differentiable(outputs))
-    parameters = trainable(auxiliary) if train else {}
-    loss_parameters = trainable(loss) if train and isinstance(loss, nn.Module) else {}
+    parameters = get_trainable(auxiliary) if train else {}
+    loss_parameters = get_trainable(loss) if train and isinstance(loss, nn.Module) else {}
     loss_parameters = {
         name: p for name, p in loss_parameters.items() if not any(p is other for other in parameters.values())
     }
@@ -294,7 +294,7 @@ def run_head(
 def compute_auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss) -> tuple[Tensor, Tensor]:
     """Return the loss () of an auxiliary net on a block's outputs, and its logits."""
     outputs, labels = cast_for(auxiliary, outputs, labels)
-    logits = run(auxiliary, copy_if_modified(auxiliary, outputs), "auxiliary")
+    logits = run_module(auxiliary, copy_if_modified(auxiliary, outputs), "auxiliary")
     is_per_token = logits.dim() == 3 and getattr(labels, "shape", None) == logits.shape[:2] != logits.shape[::2]
     if is_per_token and loss is cross_entropy:
         right = "is for one label per sample: take losses.token_cross_entropy or losses.next_token_cross_entropy"
@@ -316,7 +316,7 @@ def cast_for(auxiliary: nn.Module, outputs: Tensor, labels: Any) -> tuple[Tensor
     return outputs.to(dtypes[0]), labels.to(dtypes[0]) if has_same_dtype else labels
 
 
-def trainable(module: nn.Module, recurse: bool = True) -> Tensors:
+def get_trainable(module: nn.Module, recurse: bool = True) -> Tensors:
     """Return a module's trainable parameters, keyed by name. Without `recurse`, leave out those of submodules."""
     return {name: p for name, p in module.named_parameters(recurse=recurse) if p.requires_grad}
 
@@ -375,7 +375,7 @@ def compute_block_inputs(blocks: Sequence[nn.Module], inputs: Tensor) -> list[Te
     with torch.no_grad(), frozen_statistics(*blocks), never_reentrant():
         for block in list(blocks)[:-1]:
             with check_inputs_intact(features[-1], "block", block):
-                features.append(run(block, copy_if_modified(block, features[-1])))
+                features.append(run_module(block, copy_if_modified(block, features[-1])))
     return features
 
 
@@ -394,7 +394,7 @@ def _record_calls(block: nn.Module, samples: int) -> Iterator[list[LayerCall]]:
         calls.append(LayerCall(layer, arguments[0].detach(), get_gradient_edge(outputs), outputs.shape))
 
     with forward_hooks(
-        [layer for layer in block.modules() if trainable(layer, recurse=False)], record, with_kwargs=True
+        [layer for layer in block.modules() if get_trainable(layer, recurse=False)], record, with_kwargs=True
     ):
         yield calls
 

@@ -16,7 +16,7 @@ from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
-from unlocked.forward_gradient.passes import Loss, Tensors, forward_hooks, frozen_statistics, trainable
+from unlocked.forward_gradient.passes import Loss, Tensors, forward_hooks, frozen_statistics, get_trainable
 from unlocked.forward_gradient.projection import project
 from unlocked.forward_gradient.span import compute_rounding_threshold
 from unlocked.vision.predsim import SIMILARITY, Predsim
@@ -35,7 +35,7 @@ def estimate(
     probes: Sequence[nn.Module] | None = None,
 ) -> Tensors:
     """Return the gradient estimates, keyed as in `Estimate.gradients`. For the arguments, see `estimator.estimate`."""
-    draw = noise or guesses.noise(method.distribution)
+    draw = noise or guesses.make_noise_sampler(method.distribution)
     guess = method.of_guess
     if guess.takes_block or not guess.projected:
         raise SettingError("guess", guess.name, "is beyond the paper's estimator: use `forward_gradient.estimate`")
@@ -168,7 +168,7 @@ def contributions(block: nn.Module, inputs: Tensor, cotangent: Tensor) -> Tensor
     names = {id(p): name for name, p in block.named_parameters()}
     total = {name: p.new_zeros(len(inputs), *p.shape) for name, p in block.named_parameters()}
     uses: list[tuple[nn.Module, Tensor, Tensor]] = []
-    layers = [layer for layer in block.modules() if trainable(layer, recurse=False)]
+    layers = [layer for layer in block.modules() if get_trainable(layer, recurse=False)]
 
     def record(layer: nn.Module, layer_inputs: tuple[Tensor, ...], outputs: Tensor) -> Tensor:
         uses.append((layer, layer_inputs[0], outputs))
@@ -182,6 +182,6 @@ def contributions(block: nn.Module, inputs: Tensor, cotangent: Tensor) -> Tensor
         for sample in range(len(inputs)):
             of_sample = torch.zeros_like(gradient)
             of_sample[sample] = gradient[sample]
-            for parameter in trainable(layer, recurse=False).values():
+            for parameter in get_trainable(layer, recurse=False).values():
                 total[names[id(parameter)]][sample] += _gradient(recomputed, parameter, of_sample)
     return total

@@ -13,8 +13,8 @@ from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.nn.modules.dropout import _DropoutNd
 
 from unlocked._utils.generators import TorchGenerators
-from unlocked.errors import SettingError, one_line
-from unlocked.forward_gradient.passes import cast_for, copy_if_modified, frozen_statistics, run
+from unlocked.errors import SettingError, format_one_line
+from unlocked.forward_gradient.passes import cast_for, copy_if_modified, frozen_statistics, run_module
 
 
 @contextmanager
@@ -44,7 +44,7 @@ def forward_mode_context(
             yield
     except RuntimeError as error:  # includes NotImplementedError
         if any(words in str(error) for words in ("forward AD", "vmap", "functorch", "transform")):
-            right = f"cannot follow this net ({one_line(error)[:150]}); take mode = projection"
+            right = f"cannot follow this net ({format_one_line(error)[:150]}); take mode = projection"
             raise SettingError("mode", "forward_mode", right) from error
         raise
     finally:
@@ -91,7 +91,7 @@ def _rehearse(blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inp
     with torch.no_grad(), frozen_statistics(*blocks, *auxiliaries):
         outputs = []
         for block in blocks:
-            inputs = run(block, copy_if_modified(block, inputs))
+            inputs = run_module(block, copy_if_modified(block, inputs))
             outputs.append(inputs)
         for auxiliary, features in reversed([*zip(auxiliaries, outputs, strict=True)]):
             auxiliary(copy_if_modified(auxiliary, cast_for(auxiliary, features, None)[0]))

@@ -57,7 +57,7 @@ def check_names(side: Side, accepted: Collection[str]) -> None:
 
 
 @contextmanager
-def passing(side: Side, modules: Iterable[nn.Module | None]) -> Iterator[None]:
+def passing_side_inputs(side: Side, modules: Iterable[nn.Module | None]) -> Iterator[None]:
     """Add the side inputs to every call of these modules inside this context."""
     with ExitStack() as stack:
         for module, names in _find_receivers(modules if side else ()).items():

@@ -22,8 +22,8 @@ from unlocked.forward_gradient.passes import (
     Tensors,
     copy_if_modified,
     forward_hooks,
+    get_trainable,
     pick_logits,
-    trainable,
     uses_batch_statistics,
 )
 from unlocked.forward_gradient.per_sample import Contributions, Use, explain_unsupported, has_closed_form
@@ -141,7 +141,7 @@ class PerSampleWeight(AveragedWeight):
     needs_calls = True
 
     def check(self, block: nn.Module) -> set[str]:
-        layers = [layer for layer in block.modules() if trainable(layer, recurse=False)]
+        layers = [layer for layer in block.modules() if get_trainable(layer, recurse=False)]
         for layer in layers:
             if reason := explain_unsupported(layer):
                 right = f"{reason}, {NO_SAMPLE_GRADIENTS}"
@@ -170,7 +170,7 @@ class PerSampleWeight(AveragedWeight):
         by_parameter_id = {id(contributions.parameter): contributions for contributions in by_name.values()}
         for call, gradient in zip(block_pass.calls, gradients, strict=True):
             at_outputs = block_pass.outputs.new_zeros(()).expand(call.shape) if gradient is None else gradient
-            for local_name, parameter in trainable(call.layer, recurse=False).items():
+            for local_name, parameter in get_trainable(call.layer, recurse=False).items():
                 by_parameter_id[id(parameter)].uses.append(Use(call, local_name, parameter, at_outputs))
         return by_name
 

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 from torch.utils._pytree import tree_map_only
 
-from unlocked.errors import SettingError, named
+from unlocked.errors import SettingError, format_with_type
 from unlocked.forward_gradient import division, side_inputs
 from unlocked.forward_gradient.forward_mode import compute_jvp
 from unlocked.forward_gradient.guesses import Draw
@@ -27,7 +27,7 @@ from unlocked.forward_gradient.passes import (
     compute_auxiliary_loss,
     copy_if_modified,
     frozen_statistics,
-    run,
+    run_module,
 )
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
@@ -108,7 +108,7 @@ class Stage(ForwardGradient):
             if self._messages.size > 1:
                 division.check_self_contained(self)
         except Exception as error:
-            self._messages.abort(named(error))
+            self._messages.abort(format_with_type(error))
             raise
         settings = plain(method) | {"averaged": method.is_averaged, "normalise": method.is_normalised}
         settings["model"] = model is not None
@@ -190,11 +190,11 @@ class Stage(ForwardGradient):
         On the last stage, these are the net's. Call `eval()` first, as for any module.
         """
         features, labels, side = self._take_batch("predict", inputs, labels, side)
-        with side_inputs.passing(side, [self.blocks, self.auxiliaries]):
+        with side_inputs.passing_side_inputs(side, [self.blocks, self.auxiliaries]):
             for block in self.blocks:
-                features = run(block, features)
+                features = run_module(block, features)
             self.relay.send_outputs("predict", features, labels)
-            return run(self.auxiliaries[-1], features, "auxiliary")
+            return run_module(self.auxiliaries[-1], features, "auxiliary")
 
     def forward(self, *batch: Any, **side: Any) -> Tensor:
         raise SettingError("call", "stage(inputs)", "would leave the other stages out: use `backward` or `predict`")
@@ -229,7 +229,7 @@ class Stage(ForwardGradient):
         if error is None:
             self.close()
         else:
-            self._messages.abort(named(error))
+            self._messages.abort(format_with_type(error))
 
 
 class _Numbered(nn.ModuleList):
@@ -294,7 +294,7 @@ class _StageRelay(Relay):
     def _run_from(self, features: Tensor, first: int, labels: Any = None) -> Tensor:
         """Run features through the blocks from the `first` on. The last stage returns the loss."""
         for block in self._stage.blocks[first:]:
-            features = run(block, copy_if_modified(block, features))
+            features = run_module(block, copy_if_modified(block, features))
         return (
             compute_auxiliary_loss(self._stage.auxiliaries[-1], features, labels, self._stage.loss)[0]
             if self.is_last

@@ -19,7 +19,7 @@ import torch
 from torch import Tensor, fx, nn
 from torch.utils.checkpoint import checkpoint
 
-from unlocked.errors import SettingError, choose, named
+from unlocked.errors import SettingError, choose, format_with_type
 from unlocked.forward_gradient import recording, stretches
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
 from unlocked.forward_gradient.recording import Answers, Recording
@@ -96,7 +96,7 @@ def _record_both_modes(model: nn.Module, cuts: Sequence[str]) -> list[list[Recor
         if all(recorded.error for recorded in recordings):
             error = max(recordings, key=lambda recorded: len(recorded.nodes)).error
             assert error is not None
-            right = f"has a forward that cannot be traced ({named(error)}): {REMEDY}"
+            right = f"has a forward that cannot be traced ({format_with_type(error)}): {REMEDY}"
             raise SettingError("model", type(model).__name__, right)
     return [[recorded for recorded in recordings if recorded.error is None] for recordings in modes]
 

@@ -82,11 +82,11 @@ def mix_(x: Any, x_tilde: Any, eta: float, elapsed: Any) -> None:
     else:
         weight = (exponent.expm1() if hasattr(exponent, "expm1") else np.expm1(exponent)) / -2
     difference = x_tilde - x
-    add_(x, difference, weight)
-    add_(x_tilde, difference, -weight)
+    add_scaled_(x, difference, weight)
+    add_scaled_(x_tilde, difference, -weight)
 
 
-def add_(target: Any, value: Any, factor: Any) -> None:
+def add_scaled_(target: Any, value: Any, factor: Any) -> None:
     """Add `factor * value` to `target` in place, for tensors in one pass over memory.
 
     `factor` is a number or a column (k, 1).
@@ -108,9 +108,9 @@ def average_(x: Any, x_tilde: Any, difference: Any, constants: Constants) -> Non
         difference: The worker's x minus the peer's.
         constants: The constants of the method.
     """
-    add_(x, difference, -constants.alpha)
+    add_scaled_(x, difference, -constants.alpha)
     if constants.momentum:
-        add_(x_tilde, difference, -constants.alpha_tilde)
+        add_scaled_(x_tilde, difference, -constants.alpha_tilde)
 
 
 def communicate_(one: Side, other: Side, constants: Constants, dynamics: str = "exact") -> None:
@@ -148,6 +148,6 @@ def descend_(x: Any, x_tilde: Any, direction: Any, constants: Constants, rate: A
         constants: The constants of the method.
         rate: The learning rate: a number or a column (k, 1).
     """
-    add_(x, direction, -rate)
+    add_scaled_(x, direction, -rate)
     if constants.momentum:
-        add_(x_tilde, direction, -rate)
+        add_scaled_(x_tilde, direction, -rate)

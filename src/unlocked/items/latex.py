@@ -115,7 +115,7 @@ $notes
 """)
 
 
-def text(value: str) -> str:
+def escape_text(value: str) -> str:
     """Return a text with special characters escaped and symbols replaced by LaTeX commands."""
     pattern = "|".join([POWER, *map(re.escape, sorted(SYMBOLS, key=len, reverse=True)), r"[^\x00-\x7f]"])
     return re.sub(
@@ -139,7 +139,7 @@ def _spell_symbol(symbol: str) -> str:
 def wrap_header(value: str, numeric: bool) -> str:
     """Return a column's title, broken into short lines so that it does not widen a column of numbers."""
     lines = textwrap.wrap(value, HEADER, break_long_words=False) or [""]
-    stacked = r"\\".join(map(text, lines))
+    stacked = r"\\".join(map(escape_text, lines))
     return stacked if len(lines) == 1 else rf"\shortstack[{'r' if numeric else 'l'}]{{{stacked}}}"
 
 
@@ -172,12 +172,12 @@ def render(table: Table, caption: str, label: str) -> str:
     longest = [max(map(len, [*cells, *name.split()])) for name, *cells in zip(table.columns, *table.rows, strict=True)]
     breaks = len(table.rows) > ROWS
     return (LONG if breaks else FLOAT).substitute(
-        caption=rf"\caption{{{text(caption)}}}",
+        caption=rf"\caption{{{escape_text(caption)}}}",
         label=rf"\label{{tab:{label}}}",
         columns=format_column_spec(
             longest, table.numeric, *((share_page_width(longest), NARROW) if breaks else ("4.5cm", WIDE))
         ),
         head=" & ".join(map(wrap_header, table.columns, table.numeric)),
-        lines="\n".join(" & ".join(row) + r" \\" for row in table.emphasised(r"\textit{{{}}}", text)),
-        notes="\n".join(rf"\par {text(note)}" for note in table.notes),
+        lines="\n".join(" & ".join(row) + r" \\" for row in table.emphasised(r"\textit{{{}}}", escape_text)),
+        notes="\n".join(rf"\par {escape_text(note)}" for note in table.notes),
     )

@@ -18,7 +18,7 @@ from matplotlib import figure
 from matplotlib.transforms import Bbox
 from PIL import Image, PngImagePlugin
 
-from unlocked._utils.atomic import atomically
+from unlocked._utils.atomic import write_atomically
 from unlocked.items import latex, style
 from unlocked.items.context import Context
 from unlocked.items.table import Table
@@ -85,13 +85,13 @@ def save(item: Figure | Table, stem: Path, context: Context) -> list[Path]:
     about = {key: getattr(context, key) for key in ("name", "title", "caption", "footer", "facts")}
     about |= _write_pictures(item, stem, context) if isinstance(item, Figure) else _write_texts(item, stem, context)
     write_text(stem.with_suffix(".json"), json.dumps(about, indent=1, ensure_ascii=False) + "\n")
-    atomically(stem.with_suffix(".csv"), partial(item.numbers.to_csv, index=False, float_format="%.6g"))
+    write_atomically(stem.with_suffix(".csv"), partial(item.numbers.to_csv, index=False, float_format="%.6g"))
     return sorted(stem.parent.glob(f"{stem.name}.*"))
 
 
 def write_text(path: Path, text: str) -> Path:
     """Write a text file atomically."""
-    return atomically(path, lambda temporary: temporary.write_text(text, encoding="utf-8"))
+    return write_atomically(path, lambda temporary: temporary.write_text(text, encoding="utf-8"))
 
 
 def _write_pictures(item: Figure, stem: Path, context: Context) -> dict[str, Any]:
@@ -99,11 +99,11 @@ def _write_pictures(item: Figure, stem: Path, context: Context) -> dict[str, Any
 
     The files' metadata contain scale, data, seeds and commit.
     """
-    style.finish(item.canvas)
+    style.label_log_axes(item.canvas)
     box = lay_out(item.canvas)
     for kind, (place, dates) in METADATA.items():
         metadata = {"Title": context.title, place: context.footer, **dates}
-        atomically(stem.with_suffix(f".{kind}"), partial(draw_picture, item.canvas, kind, metadata, box=box))
+        write_atomically(stem.with_suffix(f".{kind}"), partial(draw_picture, item.canvas, kind, metadata, box=box))
     with Image.open(stem.with_suffix(".png")) as image:
         width, height = (round(dots * SCREEN / DOTS) for dots in image.size)
     return {"kind": "figure", "picture": {"width": width, "height": height}}

@@ -152,14 +152,14 @@ def show_percent(*axes: Axes) -> None:
         ax.yaxis.set_major_formatter(PercentFormatter(1.0, symbol=""))
 
 
-def finish(figure: Figure) -> None:
+def label_log_axes(figure: Figure) -> None:
     """Apply `label_log_axis` to all axes of a figure."""
     for ax in figure.axes:
         label_log_axis(ax.xaxis)
         label_log_axis(ax.yaxis)
 
 
-def curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:
+def draw_curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:
     """Plot the column `mean` against x, and a band from `low` to `high`. `look` contains options of `Axes.plot`.
 
     Rows of unfinished runs become thin lines that end in a hollow marker, with their progress in the label.
@@ -208,4 +208,4 @@ def draw_curves(
         for ax, metric, x in panels:
             data = rows[(rows["metric"] == metric) & rows[x].notna()]
             if len(data) or "unfinished" not in rows or rows["unfinished"].isna().any():
-                curve(ax, data[x], data, options, band=band)
+                draw_curve(ax, data[x], data, options, band=band)

@@ -21,7 +21,7 @@ Row = Mapping[str, Any]  # a row of a data frame
 Format = Callable[[Row], str]  # returns the text of a cell, e.g. `"{n} of {m}".format_map`
 
 
-def number(key: str, spec: str = ".2f", scale: float = 1.0) -> Format:
+def make_number_format(key: str, spec: str = ".2f", scale: float = 1.0) -> Format:
     """Return a format for the number in column `key`, multiplied by `scale`. A missing number becomes a dash."""
     return lambda row: NONE if pd.isna(row[key]) else f"{scale * row[key]:{spec}}"
 
@@ -41,15 +41,15 @@ def mean_deviation(key: str, spec: str = ".1f", scale: float = 100.0, spread: st
     """
 
     def printed(row: Row) -> str:
-        text = number(key, spec, scale)(row)
+        text = make_number_format(key, spec, scale)(row)
         if text != NONE and row["runs"] > 1:
             deviation = scale * row[f"{key}_deviation"]
             place = spec
             if spread and deviation > 0:
                 place = f".{max(0, -int(Decimal(f'{deviation:{spread}}').as_tuple().exponent))}f"
-            text = f"{number(key, place, scale)(row)} ± {deviation:{place}}"
+            text = f"{make_number_format(key, place, scale)(row)} ± {deviation:{place}}"
         if text != NONE:
-            text += f" ({number(beside, spec, scale)(row)})" if beside else ""
+            text += f" ({make_number_format(beside, spec, scale)(row)})" if beside else ""
         return text + (f" ({row['diverged']:.0f} diverged)" if row["diverged"] > 0 else "")
 
     return printed

@@ -53,7 +53,7 @@ class Training(Protocol):
         """Continue from a result of `state`."""
 
 
-def evaluation_points(total: int, points: int) -> list[int]:
+def list_evaluation_points(total: int, points: int) -> list[int]:
     """Return at most `points` evenly spaced steps after which a run is evaluated. The last one is `total`.
 
     The evaluation at the start of the run is not included.
@@ -63,7 +63,7 @@ def evaluation_points(total: int, points: int) -> list[int]:
 
 def spans(total: int, points: int) -> list[range]:
     """Return the ranges of steps between consecutive evaluations."""
-    bounds = evaluation_points(total, points)
+    bounds = list_evaluation_points(total, points)
     return [range(a, b) for a, b in zip([0, *bounds], bounds, strict=False)]
 
 

@@ -216,7 +216,7 @@ class Budget(Batch):
 
 
 @dataclass(frozen=True)
-class Points(Settings):
+class EvaluationCount(Settings):
     """How often a run is evaluated."""
 
     points: int = setting(
@@ -225,7 +225,7 @@ class Points(Settings):
 
 
 @dataclass(frozen=True)
-class NetworkEvaluation(Points):
+class NetworkEvaluation(EvaluationCount):
     """How a network is evaluated during training."""
 
     recalibration_batches: int = setting(
@@ -434,6 +434,6 @@ class Paper:
     momentum_key: str = "m"  # under which the states of its trainings hold the optimiser's momentum
 
 
-def number(value: float) -> str:
+def format_number(value: float) -> str:
     """Format a number for ids and labels, e.g. `1.0` as `1`."""
     return f"{value:g}"

@@ -16,7 +16,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.planning.item import Addition, Planned
 from unlocked.planning.selection import parse_words, select_cells
-from unlocked.settings import dotted, flatten, inside
+from unlocked.settings import flatten, list_dotted_names, prefixing_errors
 
 _EXAMPLE = "'acid_table_4 method=acid graph=ring with strength=0.25'"
 
@@ -32,7 +32,7 @@ def plan_additions(plan: Planned, text: str, item_names: list[str]) -> Iterator[
         if not methods or len(names) != 1 or names[0] not in item_names:
             raise SettingError("compare", comparison, f"must be a table or figure, cells, and changes: {_EXAMPLE}")
         for method in methods if names[0] in plan.items else ():
-            with inside("compare"):
+            with prefixing_errors("compare"):
                 yield names[0], _plan_addition(plan, selection, method)
 
 
@@ -71,5 +71,5 @@ def change_run(plan: Planned, run: Run, changes: Mapping[str, Any]) -> Run:
         kept.pop("averaged", None)
     kind = factory.paper.kind_of(factory.shared | kept | dict(changes))
     settings = factory.shared | factory.find_recipe(kind, factory.shared | kept | dict(changes)) | kept
-    settings = {key: value for key, value in settings.items() if key in dotted(kind)}
+    settings = {key: value for key, value in settings.items() if key in list_dotted_names(kind)}
     return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()

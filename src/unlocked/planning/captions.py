@@ -29,7 +29,7 @@ def describe_training(group: str, runs: Sequence[Run]) -> str:
         if _list_data_names(runs) <= {name for paper in papers for name in paper.data}
         else f" in place of {whose} data"
     )
-    nets = dict.fromkeys(networks.described(net.name, net.width) for run in runs if (net := run.network))
+    nets = dict.fromkeys(networks.describe_network(net.name, net.width) for run in runs if (net := run.network))
     shown = f": {'; '.join(nets)}" if len(nets) <= NETS else ""
     return f"On {describe_data(runs)}{instead}{shown}."
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from unlocked.errors import SettingError, choose
 from unlocked.papers.run import PaperScale, PilotRegime, Run
-from unlocked.settings import Settings, build, flatten, inside, setting
+from unlocked.settings import Settings, build, flatten, prefixing_errors, setting
 
 
 @dataclass(frozen=True)
@@ -65,7 +65,7 @@ def _read_rate(
     allowed = {key: tuple(value) if isinstance(value, (list, tuple)) else (value,) for key, value in values.items()}
     applies_to = {key: (settings[key],) for key in scale.pilot.by if key in settings} | allowed
     tried_with = settings | {key: values[0] for key, values in allowed.items()}
-    with inside(name):
+    with prefixing_errors(name):
         choice = build(_Entry, entries[name]) if name in entries else None
     rates = {*(regime.rates or scale.pilot.rates), *map(float, choice.grid if choice else ())}
     return ChosenRate(name, choice, applies_to, tried_with, tuple(sorted(rates)), regime.seeds)

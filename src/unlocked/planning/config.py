@@ -24,7 +24,7 @@ from omegaconf.errors import OmegaConfBaseException
 
 from unlocked._utils import paths
 from unlocked._utils.console import say
-from unlocked.errors import IdleSetting, SettingError, choose, one_line
+from unlocked.errors import IdleSetting, SettingError, choose, format_one_line
 from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Paper, PaperScale, Recipe, Run
@@ -34,7 +34,17 @@ from unlocked.planning.schema import as_list
 from unlocked.planning.yaml_reader import check_yaml
 from unlocked.planning.yaml_reader import read_yaml as read_yaml
 from unlocked.plugins import load_plugins
-from unlocked.settings import Settings, build, dotted, flatten, inside, nest, plain, setting, specs
+from unlocked.settings import (
+    Settings,
+    build,
+    flatten,
+    list_dotted_names,
+    list_specs,
+    nest,
+    plain,
+    prefixing_errors,
+    setting,
+)
 
 ROOT = paths.ROOT
 CONFIGS = ROOT / "configs"
@@ -55,7 +65,7 @@ def from_dotlist(overrides: Iterable[str]) -> dict[str, Any]:
             check_yaml(text.partition("=")[2])
             merged = OmegaConf.unsafe_merge(merged, OmegaConf.from_dotlist([text]))
         except Exception as error:  # the parser of values raises errors of many types
-            raise SettingError("override", text, one_line(error)) from None
+            raise SettingError("override", text, format_one_line(error)) from None
     return to_plain(merged)
 
 
@@ -73,7 +83,7 @@ def read_runtime(words: Iterable[str]) -> dict[str, Any]:
     others = []
     for word in words:
         key, _, text = word.partition("=")
-        if key in dotted(OwnMethods):
+        if key in list_dotted_names(OwnMethods):
             texts.setdefault(key, []).append(text)
         else:
             others.append(word)
@@ -236,7 +246,7 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
     papers = {}
     rates = {}
     for key, paper in PAPERS.items():
-        with inside(key):
+        with prefixing_errors(key):
             papers[key] = build(paper.scale, values.pop(key, {}))
             rates[key] = chosen_rates.list_rates(papers[key], chosen.get(key, {}))
     head = build(ScaleHead, values | {"name": name})
@@ -247,10 +257,10 @@ def load_scale(name: str, overrides: Iterable[str] = ()) -> Scale:
 
 def read_recipes(paper: str) -> list[Recipe]:
     """Return the recipes in `configs/<paper>/recipes.yaml`. Where several fit a run, the later one counts."""
-    setting_names = frozenset().union(*map(dotted, PAPERS[paper].kinds))
+    setting_names = frozenset().union(*map(list_dotted_names, PAPERS[paper].kinds))
     recipes = []
     for name, entry in read_yaml(CONFIGS / paper / "recipes.yaml").items():
-        with inside(f"configs/{paper}/recipes.yaml: {name}"):
+        with prefixing_errors(f"configs/{paper}/recipes.yaml: {name}"):
             recipes.append(build(Recipe, entry))
             for key in recipes[-1].when | recipes[-1].use:
                 choose("setting", key, setting_names)
@@ -266,7 +276,7 @@ class RunFactory:
         shared = flatten(read_yaml(CONFIGS / paper.key / "training.yaml"))
         shared |= flatten(scale.papers[paper.key].training)
         shared |= {f"runtime.{key}": value for key, value in runtime.items()}
-        setting_names = frozenset().union(*(dotted(kind) for kind in paper.kinds))
+        setting_names = frozenset().union(*(list_dotted_names(kind) for kind in paper.kinds))
         if scale.of_0_1_0:
             removed = {
                 key: value
@@ -304,7 +314,7 @@ class RunFactory:
         if key not in self._built:
             self._built[key] = self._build(point)
         run = copy.copy(self._built[key])  # only the seed needs checking
-        vars(run)["seed"] = next(spec for spec in specs(Run) if spec.name == "seed").checked(point["seed"])
+        vars(run)["seed"] = next(spec for spec in list_specs(Run) if spec.name == "seed").checked(point["seed"])
         return run
 
     def _build(self, point: Mapping[str, Any]) -> Run:
@@ -313,7 +323,7 @@ class RunFactory:
         if self.scale.of_0_1_0:
             point, _ = migrations.without_idle(kind, point, ())
         if kind not in self._of_kind:
-            self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in dotted(kind)}
+            self._of_kind[kind] = {key: value for key, value in self.shared.items() if key in list_dotted_names(kind)}
         settings = self._of_kind[kind] | self.find_recipe(kind, self._of_kind[kind] | point, point) | point
         run, _ = build_run_dropping_unused(kind, settings, () if self.scale.of_0_1_0 else point)
         return run if "optim.lr" in point else chosen_rates.apply_rate(run, self.scale.rates[self.paper.key])
@@ -327,7 +337,9 @@ class RunFactory:
 
         def collect(recipes: Iterable[Recipe]) -> dict[str, Any]:
             fitting = (recipe for recipe in recipes if matches(settings, recipe.when) and is_on(recipe))
-            return {key: value for recipe in fitting for key, value in recipe.use.items() if key in dotted(kind)}
+            return {
+                key: value for recipe in fitting for key, value in recipe.use.items() if key in list_dotted_names(kind)
+            }
 
         of_paper = {key: value for key, value in collect(self._recipes).items() if key not in self._of_scale}
         return of_paper | collect(self._adjustments)
@@ -336,13 +348,13 @@ class RunFactory:
 def build_run(kind: type[Run], flat: Mapping[str, Any]) -> Run:
     """Make a run from settings with dotted names. Raises `SettingError` for one that this kind of run does not have."""
     migrations.refuse_removed(kind, flat)
-    flat = _join_options(flat) if "options" in dotted(kind) else flat
+    flat = _join_options(flat) if "options" in list_dotted_names(kind) else flat
     for key, value in flat.items():
         if key == "runtime.plugins":
             raise SettingError(key, value, "a run's file imports nothing: give it as --runtime plugins=FILE")
-        if key not in dotted(kind):
-            beside = [name for name in dotted(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
-            in_groups = sorted(name for name in dotted(kind) if name.endswith(f".{key}"))
+        if key not in list_dotted_names(kind):
+            beside = [name for name in list_dotted_names(kind) if name.rpartition(".")[0] == key.rpartition(".")[0]]
+            in_groups = sorted(name for name in list_dotted_names(kind) if name.endswith(f".{key}"))
             near = ", ".join(in_groups or difflib.get_close_matches(key, beside, n=3, cutoff=0.0))
             advice = f"; near: {near}" if near else ""
             raise SettingError(key, value, f"is no setting of {kind.__name__} ({first_line(kind)}){advice}")
@@ -425,7 +437,7 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
         return run
     for name in asked:
         choose("runtime", name, sorted(list_runtime_names(*PAPERS)))
-    used = {key: value for key, value in asked.items() if key in dotted(type(run.runtime))}
+    used = {key: value for key, value in asked.items() if key in list_dotted_names(type(run.runtime))}
     if unused := sorted(asked.keys() - used.keys()):
         say(f"{path}: ignored, because they have no effect on this run: {', '.join(unused)}")
     return replace(run, runtime=build(type(run.runtime), plain(run.runtime) | nest(used)))
@@ -433,5 +445,5 @@ def run_from_file(path: Path, changes: Iterable[str] = (), runtime: Iterable[str
 
 def list_runtime_names(*papers: str) -> set[str]:
     """Return the names of all runtime settings (how a run is executed) that runs of these papers have."""
-    names = (name for paper in papers for kind in PAPERS[paper].kinds for name in dotted(kind))
+    names = (name for paper in papers for kind in PAPERS[paper].kinds for name in list_dotted_names(kind))
     return {name.removeprefix("runtime.") for name in names if name.startswith("runtime.")}

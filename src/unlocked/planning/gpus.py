@@ -23,7 +23,7 @@ def parse_index(device: str) -> int:
     return int(device.partition(":")[2] or 0)
 
 
-def count() -> int:
+def count_gpus() -> int:
     """Return the number of GPUs on which CUDA starts. `device_count` alone also counts those with an old driver."""
     return torch.cuda.device_count() if torch.cuda.is_available() else 0
 
@@ -73,7 +73,7 @@ def has_bfloat16(index: int) -> bool:
 
 
 def _list_used(device: str, processes: int) -> list[int]:
-    return list(range(min(processes, count()))) if device == "cuda" else [parse_index(device)]
+    return list(range(min(processes, count_gpus()))) if device == "cuda" else [parse_index(device)]
 
 
 def measure_memory(device: str, processes: int) -> int:
@@ -87,7 +87,7 @@ def refuse_unusable(run: Run, processes: int) -> None:
     With `cuda`, the processes of a run are spread over all GPUs; with `cuda:N` they share one.
     """
     device = run.device
-    usable = count()
+    usable = count_gpus()
     if parse_index(device) >= usable:
         advice = "use cuda" if usable else explain_old_driver() or "use cpu"
         if usable and "SLURM_JOB_ID" in os.environ:

@@ -18,7 +18,7 @@ from unlocked._utils.console import say
 from unlocked.errors import DataError, RemovedSettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.settings import Settings, dotted, flatten, names, nest, specs
+from unlocked.settings import Settings, flatten, list_dotted_names, list_fields, list_specs, nest
 
 FORMAT = 2  # current format of checkpoints, tables of runs, settings files and chosen learning rates
 RECORD_FORMAT = 4  # current format of the summaries of records; 3 added the pieces of their code, 4 their legs
@@ -113,7 +113,7 @@ def check_format(values: Mapping[str, Any], where: Path | str, newest: int = FOR
 @functools.cache
 def legacy_setting_names(paper: str) -> frozenset[str]:
     """Return the dotted names of the settings that release 0.1.0 accepted for every run of a paper."""
-    declared = ((key, *pair) for key, other in PAPERS.items() for kind in other.kinds for pair in names(kind))
+    declared = ((key, *pair) for key, other in PAPERS.items() for kind in other.kinds for pair in list_fields(kind))
     first = {name for key, name, spec in declared if not spec.rule.later and (key == paper or name.startswith(GROUPS))}
     return frozenset(first | REMOVED.keys())
 
@@ -125,7 +125,9 @@ def without_idle(kind: type[Run], flat: Mapping[str, Any], typed: Container[str]
     Settings that the user has `typed`, and unknown ones, remain, so that they are refused later.
     """
     idle = [
-        key for key in flat if key not in dotted(kind) and key in legacy_setting_names(kind.paper) and key not in typed
+        key
+        for key in flat
+        if key not in list_dotted_names(kind) and key in legacy_setting_names(kind.paper) and key not in typed
     ]
     refuse_removed(kind, {key: flat[key] for key in idle})
     kept = {key: RENAMED.get((key, str(value)), value) for key, value in flat.items() if key not in idle}
@@ -136,8 +138,8 @@ def refuse_removed(kind: type[Run], flat: Mapping[str, Any]) -> None:
     """Raise `RemovedSettingError` for the first removed setting or value that had an effect."""
     for key, value in flat.items():
         is_removed = key in REMOVED and (same := REMOVED[key]) is not None and value not in same
-        if not is_removed and value in REMOVED_VALUES.get(key, ()) and key in dotted(kind):
-            is_removed = value not in (dict(names(kind))[key].rule.allowed() or ())
+        if not is_removed and value in REMOVED_VALUES.get(key, ()) and key in list_dotted_names(kind):
+            is_removed = value not in (dict(list_fields(kind))[key].rule.allowed() or ())
         if is_removed:
             raise RemovedSettingError(key, value)
 
@@ -244,9 +246,9 @@ def upgrade_scale(values: Mapping[str, Any], where: Path) -> tuple[dict[str, Any
 
 def _upgrade_group(kind: type[Settings], values: Mapping[str, Any], prefix: str) -> tuple[dict[str, Any], list[str]]:
     """Convert a group in a paper's part of a scale. Returns its values, and the dotted names of those left out."""
-    fields = {spec.name: spec for spec in specs(kind)}
+    fields = {spec.name: spec for spec in list_specs(kind)}
     accepted = {name.partition(".")[2] for name in REMOVED_SCALE_SETTINGS}
-    accepted = accepted.union(*(dotted(paper.scale) for paper in PAPERS.values()))
+    accepted = accepted.union(*(list_dotted_names(paper.scale) for paper in PAPERS.values()))
     kept = {}
     idle = []
     for name, value in values.items():

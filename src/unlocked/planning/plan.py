@@ -31,7 +31,7 @@ from unlocked.planning.schema import ClaimConfig, ItemConfig, Need, Part, as_lis
 from unlocked.planning.selection import parse_words
 from unlocked.planning.study import Study, plan_study, read_study
 from unlocked.plugins import load_plugins
-from unlocked.settings import build, dotted, flatten, inside
+from unlocked.settings import build, flatten, list_dotted_names, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 CLAIM_VALUE = re.compile(r"\$\{claim\.(\w+)\}")
@@ -177,14 +177,14 @@ class Plan:
     def _build_factory(self, paper: str) -> RunFactory:
         """Return the factory of a paper's runs. Invalid shared settings are refused even if nothing is trained."""
         base = RunFactory(PAPERS[paper], self.scale, self._select_runtime(paper))
-        with inside(f"{paper}.training"):
+        with prefixing_errors(f"{paper}.training"):
             base.run({})
         return base
 
     def _select_runtime(self, paper: str) -> dict[str, Any]:
         """Return the `runtime` settings that runs of this paper have. Refuse one that no paper has."""
         for name in self.runtime:
-            choose("runtime", name, sorted(list_runtime_names(*PAPERS) | dotted(config.OwnMethods)))
+            choose("runtime", name, sorted(list_runtime_names(*PAPERS) | list_dotted_names(config.OwnMethods)))
         return {name: value for name, value in self.runtime.items() if name in list_runtime_names(paper)}
 
     def _refuse_unknown_items(self, entries: Mapping[str, Mapping[str, Any]]) -> None:
@@ -202,7 +202,7 @@ class Plan:
         for settings in (*(cell.settings for cell in published.read_cells(paper)), *grids):
             for key, value in settings.items():
                 values_by_key.setdefault(key, {"None"}).update(map(str, as_list(value)))
-        with inside(f"{paper}.thinning"):
+        with prefixing_errors(f"{paper}.thinning"):
             for key, value in (pair for rule in rules for pair in flatten(rule.when).items()):
                 allowed = sorted(values_by_key[choose("when", key, values_by_key)])
                 for alternative in as_list(value):
@@ -216,7 +216,7 @@ class Plan:
         @functools.cache
         def read_item(key: str) -> Item:
             entry = resolve({key: {**entries[key], **changes.get(key, {})}})[str(key)]
-            with inside(f"configs/{group}/items.yaml: {key}"):
+            with prefixing_errors(f"configs/{group}/items.yaml: {key}"):
                 item = self._plan_item(group, str(key), build(ItemConfig, entry), "needs" in entries[key])
                 tables = [read_item(choose("cells_of", name, entries)) for name in item.config.cells_of]
             cells = [cell for table in tables for cell in table.cells]
@@ -297,10 +297,12 @@ class Plan:
 
         def measure_similarity(name: str) -> tuple[int, list[bool]]:
             run = self.possible_runs[name]
-            return len(wanted.keys() & dotted(type(run))), [run.get(key) == value for key, value in wanted.items()]
+            return len(wanted.keys() & list_dotted_names(type(run))), [
+                run.get(key) == value for key, value in wanted.items()
+            ]
 
         point = needed[max(needed, key=measure_similarity)] | wanted
-        of_kind = dotted(PAPERS[paper].kind_of(self.factories[paper].shared | point))
+        of_kind = list_dotted_names(PAPERS[paper].kind_of(self.factories[paper].shared | point))
         return {key: value for key, value in point.items() if key in of_kind}
 
     def _list_default_runs(self, item: Item) -> Iterator[str]:
@@ -351,7 +353,7 @@ class Plan:
                 for key in paper_scale.claims
             }
         for key, entry in entries.items():
-            with inside(f"configs/claims.yaml: {key}"):
+            with prefixing_errors(f"configs/claims.yaml: {key}"):
                 claim = build(ClaimConfig, resolve(_insert_values(entry, entry.get("values") or {})))
                 self.claims[str(key)] = self._plan_claim(str(key), claim)
         return [name for claim in self.claims.values() for name in claim.runs]
@@ -375,7 +377,7 @@ class Plan:
         return Claim(key, claim, parts, runs, more_seeds, published.read_cells(claim.paper), head.seeds)
 
     def _build_part(self, name: str, entry: Mapping[str, Any]) -> Part:
-        with inside(f"parts.{name}"):
+        with prefixing_errors(f"parts.{name}"):
             return build(Part, entry)
 
     def _add_runs(

@@ -27,7 +27,7 @@ from unlocked.items.cell import TableCell
 from unlocked.papers import PAPERS
 from unlocked.planning import migrations
 from unlocked.planning.config import CONFIGS, read_yaml
-from unlocked.settings import dotted
+from unlocked.settings import list_dotted_names
 
 if TYPE_CHECKING:  # imports pandas, which would slow down every start of the workflow
     from unlocked.items.table import Table
@@ -47,7 +47,7 @@ def read_cells(paper: str) -> tuple[TableCell, ...]:
 @functools.lru_cache(maxsize=8)
 def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
     cells = []
-    setting_names = frozenset().union(*(dotted(kind) for paper in PAPERS.values() for kind in paper.kinds))
+    setting_names = frozenset().union(*(list_dotted_names(kind) for paper in PAPERS.values() for kind in paper.kinds))
     remarks: set[str] = set()
     for number, row in csv_reader.read_rows(path, "published cells", CELL_COLUMNS, ("value", "deviation", "runs")):
         if not re.fullmatch(r"\w+_\w+", row["item"]):
@@ -123,7 +123,7 @@ def select_user_values(paper: str, item: str) -> list[Value]:
     return [value for value in read_user_values(paper) if value["item"] == item]
 
 
-def digest(paper: str, item: str) -> str:
+def digest_values(paper: str, item: str) -> str:
     """Return a digest of an item's published values."""
     return revision.digest(*map(repr, select_user_values(paper, item)))
 

@@ -21,7 +21,7 @@ from unlocked.planning.item import Planned
 from unlocked.planning.schema import expand_grid
 from unlocked.planning.selection import Selected, parse_words, select_cells
 from unlocked.planning.yaml_reader import read_yaml
-from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, inside, setting
+from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, prefixing_errors, setting
 
 
 @dataclass(frozen=True)
@@ -130,7 +130,7 @@ class Study:
 def read_study(path: Path) -> StudyFile:
     """Read a study's file. Raises `SettingError` for a mistake that can be seen without a plan."""
     values = read_yaml(path)
-    with inside("study"):
+    with prefixing_errors("study"):
         file = build(StudyFile, values)
         file = replace(
             file,
@@ -162,7 +162,7 @@ def _refuse_clashes(file: StudyFile) -> None:
     entries = {"tune": file.tune, "vary": file.vary, "settings": file.settings}
     entries |= {f"methods.{name}": changes for name, changes in file.methods.items()}
     for entry, changes in entries.items():
-        with inside(entry):
+        with prefixing_errors(entry):
             refuse_unpaired(changes)
             for grid in ("tune", "vary"):
                 if grid != entry and (key := min(changes.keys() & file[grid].keys(), default=None)):
@@ -180,22 +180,22 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
         return tuple(run.id for run in added)
 
     def plan_candidate(method: Run, values: Mapping[str, Any]) -> Candidate:
-        with inside("tune"):
+        with prefixing_errors("tune"):
             run = change_run(plan, method, values)
         trials = add_runs(run, file.tuning_seeds, {"data.validation": file.validation}) if values else ()
         return Candidate(values, trials, add_runs(run, file.seeds, {}))
 
-    with inside("study"):
+    with prefixing_errors("study"):
         if not file.seeds or any(text.startswith("seeds=") for text in plan.overrides):
             file = replace(file, seeds=plan.scale.seeds)
         if file.tune and {*file.seeds} & {*file.tuning_seeds}:
             raise SettingError("tuning_seeds", list(file.tuning_seeds), "must have none of the `seeds` that count")
         like = _select_cell(plan, file.like)
-        with inside("settings"):
+        with prefixing_errors("settings"):
             start = change_run(plan, plan.possible_runs[like.runs[0]], file.settings)
         arms = []
         for column in expand_grid(file.vary):
-            with inside("vary"):
+            with prefixing_errors("vary"):
                 varied = change_run(plan, start, column)
             for name, method in _plan_methods(plan, varied, file.methods).items():
                 candidates = tuple(plan_candidate(method, values) for values in expand_grid(file.tune))
@@ -205,7 +205,7 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
 
 def _select_cell(plan: Planned, text: str) -> Selected:
     """Return the one cell with trainings that `like` selects."""
-    with inside("like"):
+    with prefixing_errors("like"):
         cells = {selected.runs[:1]: selected for selected in select_cells(plan, text)}
     first, *others = cells.values()
     if others:
@@ -219,7 +219,7 @@ def _plan_methods(plan: Planned, start: Run, methods: Mapping[str, Any]) -> dict
     """Return a run of each method by its name."""
     runs: dict[str, Run] = {}
     for name, changes in methods.items():
-        with inside(f"methods.{name}"):
+        with prefixing_errors(f"methods.{name}"):
             run = change_run(plan, start, changes)
         if twin := next((other for other in runs if runs[other].id == run.id), None):
             raise SettingError(f"methods.{name}", changes, f"gives the runs of {twin!r}: change another setting")

@@ -11,7 +11,7 @@ from typing import Any
 
 import yaml
 
-from unlocked.errors import SettingError, one_line
+from unlocked.errors import SettingError, format_one_line
 
 MOST_BYTES = 1_000_000
 MOST_LEVELS = 30
@@ -27,7 +27,7 @@ def read_yaml(path: Path) -> dict[str, Any]:
             raise ValueError(f"has more than {MOST_BYTES} bytes")
         values = pickle.loads(_parse(path.read_text(encoding="utf-8")))
     except (OSError, ValueError, yaml.YAMLError) as error:
-        raise SettingError("config file", str(path), one_line(error)) from None
+        raise SettingError("config file", str(path), format_one_line(error)) from None
     if not isinstance(values, dict):
         raise SettingError("config file", str(path), "must be a mapping of settings")
     return values

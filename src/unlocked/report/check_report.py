@@ -41,7 +41,7 @@ def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
     return records
 
 
-def _measure(record: Record) -> pd.DataFrame:
+def _measure_run(record: Record) -> pd.DataFrame:
     return curve_distances.measure_distances(curve_check.pair_points(record.history, record.run))
 
 
@@ -51,14 +51,14 @@ def _list_rows(distances: pd.DataFrame) -> list[list[str]]:
             published_curves.QUANTITIES[metric],
             str(points),
             str(step),
-            *(_format(distance, metric) for distance in both),
+            *(_format_number(distance, metric) for distance in both),
             verdict,
         ]
         for metric, points, step, *both, verdict in distances.itertuples(index=False)
     ]
 
 
-def _format(distance: float, metric: str) -> str:
+def _format_number(distance: float, metric: str) -> str:
     return NONE if pd.isna(distance) else f"{distance:.{4 if metric == 'cosine' else 3}f}"
 
 
@@ -69,7 +69,7 @@ def print_check(sources: Sources, selection: str, picture: Path | None) -> bool:
     verdicts = []
     is_missed = False
     for title, record in runs.items():
-        distances = _measure(record)
+        distances = _measure_run(record)
         if len(distances):
             print(f"{title}\n{pd.DataFrame(_list_rows(distances), columns=_HEADER).to_string(index=False)}\n")
         is_missed |= record.diverged or curve_distances.judge_run(distances) == curve_distances.DIFFERS

@@ -34,7 +34,7 @@ HEADER = {
 FORMATS = dict.fromkeys(HEADER, "{:.1f}") | {"memory_mb": "{:.0f}"}
 
 
-def table(plan: Plan, results: Path) -> pd.DataFrame:
+def tabulate_costs(plan: Plan, results: Path) -> pd.DataFrame:
     """Return one row per figure or table, and a last row with the total, in which every job counts once.
 
     Items on request are left out. Raises `DataError` if a run or a figure has not been built yet.

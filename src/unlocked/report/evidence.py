@@ -48,7 +48,7 @@ class Finding:
     setup: Setup
     sources: Sources
     claim: Claim
-    parts: list[dict[str, Any]]  # from `claims.by_claim`
+    parts: list[dict[str, Any]]  # from `claims.group_by_claim`
 
     @property
     def deciding_parts(self) -> list[dict[str, Any]]:
@@ -206,10 +206,10 @@ def _judge_setup(setup: Setup, sources: Sources) -> Iterator[Finding]:
     if setup.item:
         runs = {name: sources.plan.runs[name] for name in sources.plan.item(setup.item).runs}
         planned = {name: _narrow_claim(planned[name], runs) for name in setup.claims}
-        verdicts = claims.table(planned, sources.gather(list(runs))[0])
+        verdicts = claims.tabulate_verdicts(planned, sources.gather(list(runs))[0])
     else:
         verdicts = claims.read(sources.verdicts)
-    for parts in claims.by_claim(verdicts):
+    for parts in claims.group_by_claim(verdicts):
         if claim := planned.get(parts[0]["id"]):
             yield Finding(setup, sources, claim, parts)
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import pandas as pd
 import scipy
 
-from unlocked._utils.atomic import atomically
+from unlocked._utils.atomic import write_atomically
 from unlocked._utils.console import say
 from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis.inference import FEWEST, summarise
@@ -40,7 +40,7 @@ ERROR = 0.05  # probability that a comparison reports a difference although ther
 DIGESTED = ["step", "epoch", "virtual_time", "metric", "index", "value"]
 
 
-def digest(history: pd.DataFrame) -> str:
+def digest_history(history: pd.DataFrame) -> str:
     """Return 16 hex digits of a history's SHA-256, which covers everything but measured times and memory."""
     kept = history.loc[~history["metric"].str.startswith(MEASURED_TIME), DIGESTED]
     return hashlib.sha256(kept.to_csv(index=False).encode()).hexdigest()[:16]
@@ -51,7 +51,7 @@ def hash_without_seed(run: Run) -> str:
     return dataclasses.replace(run, seed=0).hash[:8]
 
 
-def table(sources: Sources) -> pd.DataFrame:
+def tabulate_runs(sources: Sources) -> pd.DataFrame:
     """Return one row per run in the results: the planned ones in the order of the plan, then the others."""
     return _sort_rows(_tabulate([*sources.on_disk.values()], sources.plan), sources.plan)
 
@@ -72,7 +72,7 @@ def _name_files(path: Path) -> tuple[Path, Path]:
 def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
     frames = to_frames(records)
     frames = frames.assign(
-        history=pd.Series({name: digest(rows) for name, rows in frames.history.groupby("run")}, dtype=object),
+        history=pd.Series({name: digest_history(rows) for name, rows in frames.history.groupby("run")}, dtype=object),
         config=[record.run.hash[:16] for record in records],
         group=[hash_without_seed(record.run) for record in records],
         format=migrations.FORMAT,
@@ -114,7 +114,7 @@ def _save_table(rows: pd.DataFrame, earlier: pd.DataFrame | None, plan: Plan, pa
     """Write a table of these rows, keeping the `earlier` rows of other runs."""
     if earlier is not None and len(earlier := earlier[~earlier.index.isin(rows["run"])]):
         rows = pd.concat([earlier.reset_index(), rows])
-    atomically(path, lambda whole: _sort_rows(rows, plan).to_csv(whole, index=False, lineterminator="\n"))
+    write_atomically(path, lambda whole: _sort_rows(rows, plan).to_csv(whole, index=False, lineterminator="\n"))
 
 
 def _explain_no_runs(path: Path, results: Path, scale: str | None) -> DataError:

@@ -22,7 +22,7 @@ import pandas as pd
 from unlocked._utils import csv_reader, paths
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
-from unlocked.errors import DataError, named
+from unlocked.errors import DataError, format_with_type
 from unlocked.items.copies import find_other_copies, name_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
@@ -111,7 +111,7 @@ def read_runs(path: Path) -> pd.DataFrame:
     return migrations.upgrade_table(table, path, **missing)[list(COLUMNS)]
 
 
-def origin(path: Path) -> str:
+def find_origin(path: Path) -> str:
     """Return where a table of results comes from: `SHIPPED` if it is exactly as released, otherwise `EARLIER`."""
     checksums = SUMS.read_text() if SUMS.is_file() else ""
     return SHIPPED if hashlib.sha256(path.read_bytes()).hexdigest() in checksums else EARLIER
@@ -130,7 +130,7 @@ def read_stored_runs(path: Path) -> pd.DataFrame:
         data_source=[DATASETS[name].title if name in DATASETS else "none" for name in names],
         diverged=rows["status"] == "diverged",
         items=rows["items"].fillna("").str.split(),
-        origin=origin(path),
+        origin=find_origin(path),
         **{"runtime.device": rows["device"], "data.name": names},
     )
 
@@ -411,4 +411,6 @@ def _read_description(stem: Path, kind: str) -> dict[str, Any]:
             return shown | {"table": Table.from_json(about["table"]).narrow()}
         return shown | {"picture": {"path": stem.with_suffix(".png"), **about["picture"]}}
     except (ValueError, KeyError, TypeError) as error:
-        raise DataError(f"{path}: cannot be read ({named(error)}); delete it and build the item again") from None
+        raise DataError(
+            f"{path}: cannot be read ({format_with_type(error)}); delete it and build the item again"
+        ) from None

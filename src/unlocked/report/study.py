@@ -70,7 +70,7 @@ TEMPLATES = jinja2.Environment(
     trim_blocks=True,
     keep_trailing_newline=True,
 )
-TEMPLATES.filters.update(tex=latex.text, md=escape_markdown, value=format_value, settings=format_settings)
+TEMPLATES.filters.update(tex=latex.escape_text, md=escape_markdown, value=format_value, settings=format_settings)
 TEMPLATES.filters.update({"title_of": get_title, "and": lambda words: join_words([*words] or [""])})
 
 
@@ -183,7 +183,7 @@ class Results:
                 "scale": runs[0].scale,
                 "data": describe_data(runs),
                 "networks": " or ".join(
-                    dict.fromkeys(networks.described(run["model.name"], run["model.width"]) for run in runs)
+                    dict.fromkeys(networks.describe_network(run["model.name"], run["model.width"]) for run in runs)
                 ),
                 "epochs": list_values("optim.epochs"),
                 "batches": list_values("optim.batch_size"),
@@ -230,7 +230,7 @@ class Results:
                 if metric == "test_accuracy":
                     curve[["mean", "low", "high"]] *= 100
                 marker = "o" if len(curve) == 1 else ""
-                style.curve(ax, curve["epoch"], curve, self._get_look(arm.method) | {"marker": marker})
+                style.draw_curve(ax, curve["epoch"], curve, self._get_look(arm.method) | {"marker": marker})
                 ax.set(xlabel="epoch" if ax.get_subplotspec().is_last_row() else "", ylabel=METRICS[metric])
                 if metric != "test_accuracy" and len(curve):
                     ax.set_yscale("log")
@@ -272,7 +272,7 @@ class Results:
         for place, ax in enumerate(figure.axes):
             if place % len(self.study.columns):
                 ax.set_ylabel("")
-        style.finish(figure)
+        style.label_log_axes(figure)
         return output.Figure(figure, numbers)
 
 

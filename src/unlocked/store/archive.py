@@ -19,8 +19,8 @@ from typing import Any
 import pandas as pd
 from pyarrow import parquet
 
-from unlocked._utils.atomic import atomically
-from unlocked.errors import DataError, named
+from unlocked._utils.atomic import write_atomically
+from unlocked.errors import DataError, format_with_type
 from unlocked.papers.run import Run
 from unlocked.store import integrity
 from unlocked.store.integrity import unseal_summary
@@ -79,7 +79,7 @@ def pack(records: Sequence[Record], path: Path) -> Path:
                 without_time = zipfile.ZipInfo(name)  # so that the same records give identical bytes
                 archive.writestr(without_time, content, zipfile.ZIP_DEFLATED, compresslevel=9)
 
-    return atomically(path, write)
+    return write_atomically(path, write)
 
 
 @functools.lru_cache(maxsize=64)
@@ -108,7 +108,7 @@ def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[
         with zipfile.ZipFile(path) as archive:
             runs, histories = _unpack(path.absolute(), *(entry.CRC for entry in archive.infolist()))
     except Exception as error:  # a damaged file can raise anything
-        raise DataError(f"{path}: cannot be read ({named(error)})") from None
+        raise DataError(f"{path}: cannot be read ({format_with_type(error)})") from None
     for name, line, rows in runs:
         if only is None or name in only:
             yield json.loads(line), histories.take(rows)

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from unlocked._utils.atomic import atomically
+from unlocked._utils.atomic import write_atomically
 from unlocked.papers.run import Run
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store import images, integrity, migrations
@@ -89,7 +89,7 @@ def locate_progress(checkpoint: Path) -> Path:
 def write_progress(checkpoint: Path, state: Mapping[str, Any]) -> None:
     """Write the file beside a checkpoint, given the checkpoint's content."""
     text = "".join(f"{json.dumps(part)}\n" for part in _extract_progress(state))
-    atomically(locate_progress(checkpoint), lambda path: path.write_text(text))
+    write_atomically(locate_progress(checkpoint), lambda path: path.write_text(text))
 
 
 def _extract_progress(state: Mapping[str, Any]) -> tuple[Any, Any]:

@@ -22,7 +22,7 @@ def are_own(run: Run) -> bool:
     return run.data_set is not None and not vision_data.DATASETS[run.data_set.name].benchmark
 
 
-def describe(data: Dataset) -> dict[str, str]:
+def get_data_provenance(data: Dataset) -> dict[str, str]:
     """Return `provenance.data` of a summary."""
     facts = {"name": data.name, "source": data.source, "checksum": data.checksum, "copies": data.copies}
     return facts | {"digest": data.digest} if data.digest else facts

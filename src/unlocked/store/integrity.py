@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from unlocked._utils.console import say
-from unlocked.errors import StorageError, named
+from unlocked.errors import StorageError, format_with_type
 from unlocked.papers.run import Run
 from unlocked.planning.migrations import RECORD_FORMAT, NewerFormatError, check_format
 from unlocked.store import images, migrations
@@ -77,7 +77,7 @@ def find_damage(folder: Path) -> str | None:
     except NewerFormatError:
         raise
     except Exception as error:  # damaged files can raise errors of any type
-        return f"it cannot be read ({named(error)})"
+        return f"it cannot be read ({format_with_type(error)})"
     return f"its {' and '.join(altered)} was altered" if altered else None
 
 

@@ -12,7 +12,7 @@ from unlocked.vision.data import images
 from unlocked.vision.data.splits import Dataset, Split
 
 
-def halve(tensor: Tensor) -> Tensor:
+def to_half(tensor: Tensor) -> Tensor:
     """Return a float32 tensor in float16, unless its values are too large for that."""
     return half if tensor.dtype == torch.float32 and (half := tensor.half()).isfinite().all() else tensor
 
@@ -22,7 +22,7 @@ def shrink_state(state: Any, momentum: str) -> Any:
     if isinstance(state, list):
         return [shrink_state(part, momentum) for part in state]
     if not isinstance(state, dict):
-        return tree_map_only(Tensor, halve, state)
+        return tree_map_only(Tensor, to_half, state)
     small: dict[Any, Any] = {}
     for key, part in state.items():
         if key == momentum:

@@ -19,8 +19,8 @@ from pathlib import Path
 
 import jsonschema
 
-from unlocked._utils.atomic import atomically
-from unlocked.errors import DataError, named
+from unlocked._utils.atomic import write_atomically
+from unlocked.errors import DataError, format_with_type
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.store import archive, checkpoints, images, integrity, record
@@ -113,7 +113,9 @@ def _read_pack(packed: zipfile.ZipFile, path: Path, results: Path) -> list[Versi
     except DataError:
         raise
     except Exception as error:  # a foreign file can raise anything
-        raise DataError(f"{path}: cannot be read ({getattr(error, 'message', None) or named(error)})") from None
+        raise DataError(
+            f"{path}: cannot be read ({getattr(error, 'message', None) or format_with_type(error)})"
+        ) from None
     files = {
         member.filename.partition("/")[0]: (zipfile.Path(packed, member.filename), member.file_size)
         for member in packed.infolist()
@@ -127,7 +129,7 @@ def _open_pack(path: Path) -> zipfile.ZipFile:
     try:
         return zipfile.ZipFile(path)
     except zipfile.BadZipFile as error:
-        raise DataError(f"{path}: cannot be read ({named(error)})") from None
+        raise DataError(f"{path}: cannot be read ({format_with_type(error)})") from None
 
 
 def pack_runs(
@@ -165,7 +167,7 @@ def pack_runs(
             if _read_size_and_time(path) != before:
                 raise DataError(f"{path} was written by another call meanwhile: run the command again")
 
-        atomically(path, write)
+        write_atomically(path, write)
     return [*{version.record.run_id: version.record for version in versions}.values()], problems
 
 
@@ -214,11 +216,11 @@ def _shrink_file(result: Record, file: Path, folder: Path) -> Path:
     import torch
     from safetensors.torch import save_file
 
-    from unlocked.store.small_states import halve, shrink_state
+    from unlocked.store.small_states import shrink_state, to_half
 
     if file.name == WEIGHTS:
         weights, metadata = read_weights(file)
-        save_file({name: halve(tensor) for name, tensor in weights.items()}, folder / WEIGHTS, metadata)
+        save_file({name: to_half(tensor) for name, tensor in weights.items()}, folder / WEIGHTS, metadata)
         return folder / WEIGHTS
     state = checkpoints.load_state(file)
     training = shrink_state(state["training"], PAPERS[result.run.paper].momentum_key)
@@ -309,7 +311,7 @@ def _extract_small_state(member: Path | zipfile.Path, folder: Path, rows: list[d
     with tempfile.TemporaryDirectory() as scratch:
         state = checkpoints.load_state(_extract(member, Path(scratch)))
         state["rows"] = rows[: state["rows"]]
-        new = atomically(folder / SMALL_STATE, lambda path: torch.save(state, path))
+        new = write_atomically(folder / SMALL_STATE, lambda path: torch.save(state, path))
     integrity.flush(new)
     return new.replace(folder / checkpoints.checkpoint_name(new))
 
@@ -325,4 +327,4 @@ def _extract(member: Path | zipfile.Path, folder: Path) -> Path:
             shutil.copyfileobj(source, target)
         integrity.flush(path)
 
-    return atomically(folder / member.name, write)
+    return write_atomically(folder / member.name, write)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from unlocked import registry
-from unlocked.errors import DataError, named
+from unlocked.errors import DataError, format_with_type
 from unlocked.papers.run import Run
 from unlocked.store import images, integrity, migrations, record
 from unlocked.store.integrity import WEIGHTS
@@ -60,7 +60,7 @@ def read_weights(path: Path) -> tuple[dict[str, Tensor], dict[str, str]]:
         with safe_open(path, "pt") as file:
             return {name: file.get_tensor(name) for name in file.keys()}, file.metadata()  # noqa: SIM118 - no dict
     except SafetensorError as error:
-        raise DataError(f"{path}: cannot be read ({named(error)})") from None
+        raise DataError(f"{path}: cannot be read ({format_with_type(error)})") from None
 
 
 def load_model(folder: str | Path, *, data_root: str | Path | None = None) -> Classifier:
@@ -191,7 +191,7 @@ def _rebuild_network(stored: Record, shape: Mapping[str, int], weights: Mapping[
     try:
         restore_state_(network, weights)
     except (RuntimeError, AttributeError, ValueError) as error:
-        raise _explain_other_network(stored, f"the weights do not fit it; {named(error)[:200]}") from None
+        raise _explain_other_network(stored, f"the weights do not fit it; {format_with_type(error)[:200]}") from None
     return network.eval()
 
 

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 from unlocked._utils.console import say
-from unlocked.errors import DataError, choose, one_line
+from unlocked.errors import DataError, choose, format_one_line
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store.provenance import describe_process
@@ -86,7 +86,7 @@ class Mirror:
             if self._is_enabled:
                 call(*arguments)
         except Exception as error:
-            say(f"{self.folder.name} is not mirrored to W&B ({one_line(error)}); its record is complete")
+            say(f"{self.folder.name} is not mirrored to W&B ({format_one_line(error)}); its record is complete")
             self._is_enabled = False
 
     def _start(self, first_seconds: float, continued: bool) -> None:
@@ -149,14 +149,14 @@ def choose_mode(runtime: Runtime) -> str:
     return MODES.get(requested) or choose("WANDB_MODE", requested, ("online", "offline", "disabled", "dryrun"))
 
 
-def destination(project: str | None, entity: str | None) -> dict[str, str | None]:
+def find_destination(project: str | None, entity: str | None) -> dict[str, str | None]:
     """Return the W&B entity and project for runs. Without a setting, W&B's environment variables apply."""
     if project in (None, Runtime.wandb_project):
         project = os.environ.get("WANDB_PROJECT") or Runtime.wandb_project
     return {"entity": entity or os.environ.get("WANDB_ENTITY"), "project": project}
 
 
-def fit_name(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED_IN_IDS) -> str:
+def sanitise_name(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED_IN_IDS) -> str:
     """Return a name as W&B accepts it, by default as an id. A name that it accepts already is not changed.
 
     Others lose what matches `forbidden` and their end, and get a hash of the whole name, so that they stay distinct.
@@ -167,9 +167,9 @@ def fit_name(name: str, longest: int = LONGEST_ID, forbidden: str = RESERVED_IN_
     return f"{allowed[: longest - 9]}-{hashlib.sha256(name.encode()).hexdigest()[:8]}"
 
 
-def fit_tag(tag: str) -> str:
+def shorten_tag(tag: str) -> str:
     """Return a tag as W&B accepts it. Names of scales and items can make it too long."""
-    return fit_name(tag, forbidden="")
+    return sanitise_name(tag, forbidden="")
 
 
 def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, first_seconds: float, continued: bool) -> Any:
@@ -202,18 +202,21 @@ def name_training(run: Run, first_seconds: float) -> str:
     That row is in every checkpoint, pack and record of the training. A run that is trained again has another one, and
     needs another id, because W&B accepts only later steps for an id that it knows.
     """
-    return fit_name(f"{run.id}-{hashlib.sha256(float(first_seconds).hex().encode()).hexdigest()[:8]}")
+    return sanitise_name(f"{run.id}-{hashlib.sha256(float(first_seconds).hex().encode()).hexdigest()[:8]}")
 
 
 def read_id(folder: Path) -> str | None:
     """Return the id of the latest W&B run in a folder. A sweep or an earlier release may have chosen it."""
     files = sorted(folder.glob("wandb/*run-*/run-*.wandb"), key=lambda path: path.parent.name.removeprefix("offline-"))
-    return fit_name(files[-1].stem.removeprefix("run-")) if files else None
+    return sanitise_name(files[-1].stem.removeprefix("run-")) if files else None
 
 
 def list_ids(name: str) -> list[str]:
     """Return a W&B id, and the ids to use instead if its run was deleted: `a-b`, `a2-b`, `a3-b`."""
-    return [fit_name(name), *(fit_name(name.replace("-", f"{number}-", 1)) for number in range(2, MOST_IDS + 1))]
+    return [
+        sanitise_name(name),
+        *(sanitise_name(name.replace("-", f"{number}-", 1)) for number in range(2, MOST_IDS + 1)),
+    ]
 
 
 def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **options: Any) -> Any:
@@ -234,7 +237,7 @@ def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **opt
         settings=wandb.Settings(
             finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS, **wandb_settings
         ),
-        **destination(run.runtime.wandb_project, run.runtime.wandb_entity) | options,
+        **find_destination(run.runtime.wandb_project, run.runtime.wandb_entity) | options,
     )
     axis = "epoch" if "epochs" in settings.get("optim", {}) else "virtual_time"
     for name in ("epoch", "virtual_time"):
@@ -260,7 +263,7 @@ def share_wandb() -> subprocess.Popen[str]:
 
 def group_of(run: Run) -> str:
     """Return `run.group` as W&B accepts it."""
-    return fit_name(run.group, LONGEST_NAME, "")
+    return sanitise_name(run.group, LONGEST_NAME, "")
 
 
 def list_tags(run: Run, items: Iterable[str], commit: str | None) -> list[str]:
@@ -273,7 +276,7 @@ def list_tags(run: Run, items: Iterable[str], commit: str | None) -> list[str]:
     tags |= {key: settings[key] for key in TAGGED_SETTINGS if key in settings}
     texts = [f"{key}:{value}" for key, value in tags.items()]
     texts += [*(f"item:{name}" for name in items), f"commit:{(commit or 'unknown')[:12]}"]
-    return [*map(fit_tag, texts)]
+    return [*map(shorten_tag, texts)]
 
 
 def group_by_step(rows: Iterable[Mapping[str, Any]]) -> dict[int, dict[str, Any]]:
@@ -315,7 +318,7 @@ def is_reachable() -> bool:
     try:
         wandb.Api()
     except Exception as error:
-        return _warn_offline(f"there is no key for W&B at {url} ({one_line(error)})")
+        return _warn_offline(f"there is no key for W&B at {url} ({format_one_line(error)})")
     return True
 
 

@@ -38,7 +38,7 @@ _FINISHED = f"SummaryMetric('status') != '{UNFINISHED}'"
 NOWHERE = {"entity": "", "project": ""}  # destination of definitions that are not uploaded
 
 
-def library() -> ModuleType:
+def import_reports_api() -> ModuleType:
     """Import `wandb_workspaces.reports.v2`; raises `DataError` with the command that installs it if it is missing."""
     try:
         import wandb_workspaces.reports.v2 as reports
@@ -47,7 +47,7 @@ def library() -> ModuleType:
     return reports
 
 
-def destination(sources: Sources) -> dict[str, str]:
+def find_destination(sources: Sources) -> dict[str, str]:
     """Return the entity and project for uploads, from the settings or W&B's environment variables.
 
     The entity is an empty string if neither names one.
@@ -55,7 +55,7 @@ def destination(sources: Sources) -> dict[str, str]:
     runtime = sources.plan.runtime
     return {
         key: name or ""
-        for key, name in logger.destination(runtime.get("wandb_project"), runtime.get("wandb_entity")).items()
+        for key, name in logger.find_destination(runtime.get("wandb_project"), runtime.get("wandb_entity")).items()
     }
 
 
@@ -92,16 +92,16 @@ def make_panels(item: Item, sources: Sources, groups: int) -> list[Any]:
     drawn: list[Any] = []
     for kind, metric in ((kind, metric) for kind, metrics in item.config.panels.items() for metric in metrics):
         if metric in (final if kind == "final" else over_time):
-            drawn.append(panel(kind, metric, len(drawn), groups))
+            drawn.append(make_panel(kind, metric, len(drawn), groups))
         elif complete:
             where = f"configs/{item.paper}/items.yaml: {item.id}.panels"
             raise SettingError(where, metric, "is a metric that no run of the item logs")
     return drawn
 
 
-def panel(kind: str, metric: str, place: int, groups: int) -> Any:
+def make_panel(kind: str, metric: str, place: int, groups: int) -> Any:
     """Return a plot over time, or a bar plot of final values, at position `place` in a grid with two columns."""
-    reports = library()
+    reports = import_reports_api()
     title = metric.replace("_", " ")
     x = X_AXIS.get(kind, "")
     common = {"groupby_aggfunc": "mean", "groupby_rangefunc": "minmax", "max_runs_to_show": groups}
@@ -114,12 +114,12 @@ def panel(kind: str, metric: str, place: int, groups: int) -> Any:
 
 def filter_by_tags(*tags: str) -> str:
     """Return a filter for runs that have all of these tags."""
-    return " and ".join(f"Tags() in ['{logger.fit_tag(tag)}']" for tag in tags)
+    return " and ".join(f"Tags() in ['{logger.shorten_tag(tag)}']" for tag in tags)
 
 
 def make_picture_grid(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
     """Return a panel with figures, which are images of the scale's summary run."""
-    reports = library()
+    reports = import_reports_api()
     filters = filter_by_tags("summary", f"scale:{sources.plan.scale.name}")
     layout = reports.Layout(x=0, y=0, w=24, h=12)
     return reports.PanelGrid(
@@ -130,7 +130,7 @@ def make_picture_grid(names: list[str], sources: Sources, to: dict[str, str]) ->
 
 def make_curve_grid(item: Item, sources: Sources, to: dict[str, str]) -> Any:
     """Return the panels of an item, which plot the runs that have the tags of this item and of the scale."""
-    reports = library()
+    reports = import_reports_api()
     (keys, groups) = find_varied_settings(item, sources)
     runs = reports.Runset(
         **to,
@@ -148,7 +148,7 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
     runs = [record for record in map(sources.mirrored.get, item.runs) if record and record.unfinished]
     if not runs:
         return []
-    reports = library()
+    reports = import_reports_api()
     of_scale = filter_by_tags(f"scale:{sources.plan.scale.name}")
     filters = f"{of_scale} and Metric('Name') in {[record.run_id for record in runs]}"
     logged = list_logged_metrics(runs)
@@ -157,7 +157,7 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
         metric: None for metrics in item.config.panels.values() for metric in metrics if is_early or metric in logged
     }
     plotted |= dict.fromkeys(logged & {"recent_loss"})  # the only curve within the first epoch
-    drawn = [panel("over_epochs", metric, place, len(runs)) for place, metric in enumerate(plotted)]
+    drawn = [make_panel("over_epochs", metric, place, len(runs)) for place, metric in enumerate(plotted)]
     return [
         reports.P(f"Unfinished: {'; '.join(f'{record.run_id}, {record.unfinished}' for record in runs)}."),
         reports.PanelGrid(runsets=[reports.Runset(**to, name=UNFINISHED, filters=filters)], panels=drawn),
@@ -185,7 +185,7 @@ def list_caveats(item: Item, sources: Sources) -> list[str]:
 
 def make_section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     """Return an item's section: title, picture or table, caption, curves, and the command that rebuilds it."""
-    reports = library()
+    reports = import_reports_api()
     shown = describe_item(item, sources)
     if not shown["built"]:
         seen = reports.MarkdownBlock(text="*Not built.*")
@@ -202,7 +202,7 @@ def make_section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
 
 def define_reports(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
     """Return the reports, keyed by paper. Without a destination, this needs no server."""
-    reports = library()
+    reports = import_reports_api()
     scale = sources.plan.scale
     evidence = gather_evidence(list_scales(sources))
     by_paper = {}
@@ -246,7 +246,9 @@ def make_overview_view(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
     scale = sources.plan.scale.name
     items = sources.plan.items.values()
     plotted = Counter(metric for item in items for metrics in item.config.panels.values() for metric in metrics)
-    drawn = [panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))]
+    drawn = [
+        make_panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))
+    ]
     return make_saved_view(
         scale, f"Runs, {scale} scale", drawn, filter_by_tags(f"scale:{scale}"), ["JobType", "Group"], to
     )
@@ -259,7 +261,7 @@ def list_views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
         logged = list_logged_metrics(list_shown_runs(item, sources))
         if metrics := [metric for metric in item.config.view if metric in logged]:
             _, groups = find_varied_settings(item, sources)
-            drawn = [panel("over_epochs", metric, place, groups) for place, metric in enumerate(metrics)]
+            drawn = [make_panel("over_epochs", metric, place, groups) for place, metric in enumerate(metrics)]
             filters = filter_by_tags(f"item:{item.name}", f"scale:{scale}")
             title = f"{PAPERS[item.paper].short}, {scale} scale: {item.config.title}"
             yield make_saved_view(scale + item.name, title, drawn, filters, ["Group"], to)
@@ -317,10 +319,10 @@ def upload(sources: Sources) -> list[str]:
         if logger.has_key():
             raise DataError("nothing was uploaded: run the command again when W&B can be reached and accepts the key")
         return []
-    to = _name_entity(destination(sources))
+    to = _name_entity(find_destination(sources))
     sync.upload(sources, to)
     summary_run.send(sources, to)
-    reports = [in_place(definition, to).save() for definition in define_reports(sources, to).values()]
+    reports = [reuse_report_id(definition, to).save() for definition in define_reports(sources, to).values()]
     saved = [*(reuse_view_id(view).save() for view in list_views(sources, to)), *reports]
     return [_address(page.url, to, wandb.setup().settings.app_url) for page in saved]
 
@@ -334,7 +336,7 @@ def _address(url: str, to: dict[str, str], pages: str) -> str:
     return pages.rstrip("/") + quote(project + below, safe="/=,") + query
 
 
-def in_place(definition: Any, to: dict[str, str]) -> Any:
+def reuse_report_id(definition: Any, to: dict[str, str]) -> Any:
     """Give a report the id of the project's report with the same title, if there is one, so that saving replaces it."""
     import wandb
 

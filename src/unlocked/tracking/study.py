@@ -15,17 +15,17 @@ from unlocked.tracking import logger, reports, sync
 
 def define_report(results: Results, table: str, to: dict[str, str] = reports.NOWHERE) -> Any:
     """Return the report. `table` is Markdown. Without a destination, this needs no server."""
-    library = reports.library()
+    library = reports.import_reports_api()
     study = results.study
     logged = [metric for metric in METRICS if metric in {*results.frames.history["metric"]}]
     blocks = [library.MarkdownBlock(text=table)]
     for column in study.columns:
         arms = [arm for arm in study.arms if arm.column == column]
-        panels = [reports.panel("over_epochs", metric, place, len(arms)) for place, metric in enumerate(logged)]
+        panels = [reports.make_panel("over_epochs", metric, place, len(arms)) for place, metric in enumerate(logged)]
         runs = {arm.method: results.list_runs(arm) for arm in arms}
         blocks += [library.H2(results.name_column(column) or "Curves"), _plot_runs(runs, ["Group"], panels, to)]
         if study.file.tune:
-            panel = reports.panel("over_epochs", "test_accuracy", 0, len(arms) * len(arms[0].candidates))
+            panel = reports.make_panel("over_epochs", "test_accuracy", 0, len(arms) * len(arms[0].candidates))
             panel.title = "tuning: accuracy on the held-out training images"
             trials = {arm.method: [name for one in arm.candidates for name in one.trials] for arm in arms}
             blocks.append(_plot_runs(trials, [f"config.{key}" for key in study.file.tune], [panel], to))
@@ -44,15 +44,15 @@ def upload_report(results: Results, table: str, sources: Sources) -> str:
 
     if not logger.is_reachable():
         raise DataError("nothing was uploaded: call again when W&B has a key and can be reached")
-    to = reports._name_entity(reports.destination(sources))
+    to = reports._name_entity(reports.find_destination(sources))
     sync.upload(sources, to)
-    saved = reports.in_place(define_report(results, table, to), to).save()
+    saved = reports.reuse_report_id(define_report(results, table, to), to).save()
     return reports._address(saved.url, to, wandb.setup().settings.app_url)
 
 
 def _plot_runs(runs: Mapping[str, Sequence[str]], by: list[str], panels: list[Any], to: dict[str, str]) -> Any:
     """Return panels with a set of runs for each method, grouped `by` some columns."""
-    library = reports.library()
+    library = reports.import_reports_api()
     runsets = [
         library.Runset(**to, name=method, filters=f"Metric('Name') in {[*ids]} and {reports.NOT_DIVERGED}", groupby=by)
         for method, ids in runs.items()

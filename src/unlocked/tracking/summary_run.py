@@ -13,7 +13,14 @@ from unlocked.planning import shipped_files
 from unlocked.report import overview
 from unlocked.report.sources import METRICS, Sources, describe_item
 from unlocked.tracking import sync
-from unlocked.tracking.logger import BASE_SETTINGS, LONGEST_NAME, SECONDS_TO_UPLOAD, fit_name, fit_tag, list_ids
+from unlocked.tracking.logger import (
+    BASE_SETTINGS,
+    LONGEST_NAME,
+    SECONDS_TO_UPLOAD,
+    list_ids,
+    sanitise_name,
+    shorten_tag,
+)
 
 VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
@@ -38,21 +45,21 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
         project=to["project"],
         mode=mode,
         dir=folder,
-        id=fit_name(name),
+        id=sanitise_name(name),
         name=f"summary, {scale}",
         job_type="summary",
-        tags=["summary", fit_tag(f"scale:{scale}")],
+        tags=["summary", shorten_tag(f"scale:{scale}")],
         resume="allow" if name in there else None,
         settings=wandb.Settings(
             x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS
         ),
     )
     shown = [describe_item(item, sources) for item in sources.plan.items.values()]
-    logged = {own["name"]: media(own) for own in shown if own["built"]} | {"runs": runs(sources)}
+    logged = {own["name"]: to_media(own) for own in shown if own["built"]} | {"runs": tabulate_runs(sources)}
     logged[overview.PICTURE.stem] = wandb.Image(str(paths.current_path(overview.PICTURE)), caption=overview.CAPTION)
     run.log(logged)
     take = run.use_artifact if mode == "online" else run.log_artifact  # offline runs cannot have input artifacts
-    for data in data_sets(sources):
+    for data in make_data_artifacts(sources):
         take(data)
     results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.about)
     folders = (
@@ -70,10 +77,10 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
 
 def _artifact_name(name: str) -> str:
     """Return the name of a data set as W&B accepts it for an artifact."""
-    return fit_name(name, LONGEST_NAME, r"[^A-Za-z0-9_.-]")
+    return sanitise_name(name, LONGEST_NAME, r"[^A-Za-z0-9_.-]")
 
 
-def runs(sources: Sources) -> Any:
+def tabulate_runs(sources: Sources) -> Any:
     """Return a table of all runs with known results: their final values, and the settings in which they differ."""
     import wandb
 
@@ -85,7 +92,7 @@ def runs(sources: Sources) -> Any:
     return wandb.Table(columns=list(table), data=table.to_numpy().tolist(), allow_mixed_types=True)
 
 
-def data_sets(sources: Sources) -> list[Any]:
+def make_data_artifacts(sources: Sources) -> list[Any]:
     """Return an artifact for each used copy of a data set, with its source and checksum, but without the data."""
     import wandb
 
@@ -101,7 +108,7 @@ def data_sets(sources: Sources) -> list[Any]:
     return artifacts
 
 
-def media(shown: dict[str, Any]) -> Any:
+def to_media(shown: dict[str, Any]) -> Any:
     """Return an item as a W&B table or image."""
     import wandb
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
-from unlocked.errors import DataError, one_line
+from unlocked.errors import DataError, format_one_line
 from unlocked.report.sources import Sources
 from unlocked.store.integrity import hash_summary, unseal_summary
 from unlocked.store.record import Record
@@ -71,7 +71,7 @@ def replay(record: Record, sources: Sources, **options: Any) -> Path:
 
 def name_state(record: Record) -> str:
     """Return a W&B id that changes with every state of a run."""
-    return logger.fit_name(f"{record.run_id}-{hash_summary(unseal_summary(record.summary))[:8]}")
+    return logger.sanitise_name(f"{record.run_id}-{hash_summary(unseal_summary(record.summary))[:8]}")
 
 
 def write_all(write: Callable[[str], str | None], names: Collection[str]) -> list[str]:
@@ -117,7 +117,7 @@ def fetch_runs(sources: Sources, to: dict[str, str]) -> dict[str, RemoteRun]:
     """Ask a project for the scale's runs, and return them by W&B's id."""
     import wandb
 
-    tags = {"tags": {"$in": [logger.fit_tag(f"scale:{sources.plan.scale.name}")]}}
+    tags = {"tags": {"$in": [logger.shorten_tag(f"scale:{sources.plan.scale.name}")]}}
     try:
         runs = [*wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PAGE_SIZE, lazy=False)]
     except ValueError:  # the project does not exist yet
@@ -197,7 +197,7 @@ def upload(sources: Sources, to: dict[str, str]) -> None:
                 resume = "allow" if name in remote_runs else None
                 replay(record, sources, id=name, dir=draft, mode="online", resume=resume, **to)
             except Exception as error:
-                raise DataError(f"W&B has not taken {record.run_id} ({one_line(error)}): {again}") from None
+                raise DataError(f"W&B has not taken {record.run_id} ({format_one_line(error)}): {again}") from None
         return name
 
     sent = write_all(send, pending)

@@ -21,13 +21,13 @@ def claim_card(runs: Sequence[Run]) -> Iterator[list[Run]]:
     from unlocked.planning import gpus  # imports torch
 
     movable = [run for run in runs if run.device == "cuda" and run.processes == 1]
-    if not (movable and os.path.isdir(os.environ.get(SLOTS, "")) and gpus.count() > 1):
+    if not (movable and os.path.isdir(os.environ.get(SLOTS, "")) and gpus.count_gpus() > 1):
         yield list(runs)
         return
     for slot in itertools.count():
         with try_lock(Path(os.environ[SLOTS], str(slot))) as is_mine:
             if is_mine:
-                device = f"cuda:{slot % gpus.count()}"
+                device = f"cuda:{slot % gpus.count_gpus()}"
                 yield [
                     replace(run, runtime=replace(run.runtime, device=device)) if run in movable else run for run in runs
                 ]

@@ -13,7 +13,7 @@ import torch
 
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.errors import DataError, Interrupted, named
+from unlocked.errors import DataError, Interrupted, format_with_type
 from unlocked.papers.base import Training
 from unlocked.planning.migrations import FORMAT
 from unlocked.planning.shipped_files import UNFINISHED
@@ -84,7 +84,7 @@ class Checkpoint:
             raise
         except Exception as error:
             advice = f"if memory was short, run again with more free memory; to start anew, move {path.parent} away"
-            raise DataError(f"{path} cannot be continued ({named(error)[:300]}): {advice}") from None
+            raise DataError(f"{path} cannot be continued ({format_with_type(error)[:300]}): {advice}") from None
 
     def is_compatible(self, state: dict[str, Any]) -> bool:
         """Check whether this run can continue from a saved state.

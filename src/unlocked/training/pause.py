@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from unlocked.papers.base import evaluation_points
+from unlocked.papers.base import list_evaluation_points
 from unlocked.papers.run import Run
 from unlocked.store.checkpoints import count_gradients, find_pause
 
@@ -25,7 +25,7 @@ class Pause:
         self.deadline = deadline
         self.gradients = find_pause(run)
         self._longest_evaluation: float | None = None  # seconds of an evaluation in this process
-        self._awaits_evaluation = self.gradients is not None and self.gradients in evaluation_points(
+        self._awaits_evaluation = self.gradients is not None and self.gradients in list_evaluation_points(
             count_gradients(run), run["evaluation.points"]
         )
 

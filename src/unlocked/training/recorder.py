@@ -173,7 +173,7 @@ class Recorder:
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,
-                "data": images.describe(data) if data else NO_DATA,
+                "data": images.get_data_provenance(data) if data else NO_DATA,
                 "resumed": self.resumed,
                 "legs": [*self._legs, self._describe_leg()],
                 **({"plugins": plugins} if (plugins := [*map(str, self.run.list_plugins())]) else {}),

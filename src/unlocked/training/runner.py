@@ -22,7 +22,7 @@ import torch
 from unlocked import launcher, revision
 from unlocked._utils.console import say
 from unlocked._utils.units import human_time
-from unlocked.errors import Interrupted, SettingError, storage_error
+from unlocked.errors import Interrupted, SettingError, to_storage_error
 from unlocked.papers.base import Training
 from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
@@ -100,7 +100,7 @@ def explain_storage_errors(folder: Path) -> Iterator[None]:
     try:
         yield
     except (OSError, RuntimeError) as error:
-        if (failure := storage_error(error, folder.parent)) is None:
+        if (failure := to_storage_error(error, folder.parent)) is None:
             raise
         with suppress(OSError):  # incomplete; the previous checkpoint is intact, and the log needs the space
             (record.partial_folder(folder) / checkpoints.TEMPORARY_NAME).unlink(missing_ok=True)

@@ -17,7 +17,7 @@ from unlocked import registry
 from unlocked.errors import choose
 from unlocked.vision import predsim
 from unlocked.vision.blocks import Blocks, normalisation
-from unlocked.vision.models import check_logits, dense, draw_, fresh_weights
+from unlocked.vision.models import build_dense, check_logits, fresh_weights, reinitialise_
 from unlocked.vision.networks import HEADS
 
 HIDDEN = {"cnn": 32, "mlp": 1024}  # hidden channels or units at width 1
@@ -79,7 +79,7 @@ def build(
         remaining: The blocks after this one; only `copy` uses them.
         released: Follow the released code of the paper: `mlp` has BatchNorm instead of biases, and `copy` starts with
             the weights of `remaining` instead of new ones.
-        init: How weights are initialised, see `models.draw_`.
+        init: How weights are initialised, see `models.reinitialise_`.
         sides: Height and width of the block's output; only `predsim` uses them.
     """
     function = _BUILDERS[choose("auxiliary", name, _BUILDERS)]
@@ -87,7 +87,7 @@ def build(
     net = function(channels, classes, **{key: offered[key] for key in offered if key in signature(function).parameters})
     check_logits("auxiliary net", name, net, (channels, *sides), classes)
     if init != "default":
-        draw_(net[-1] if name == "copy" and released else net, init)
+        reinitialise_(net[-1] if name == "copy" and released else net, init)
     return net
 
 
@@ -129,7 +129,7 @@ def build_all(
     with fresh_weights(seed, "classifier"):
         auxiliaries.append(classifier(network.channels[-1], classes, network.norm))
         if network.init != "default":
-            draw_(auxiliaries[-1], network.init)
+            reinitialise_(auxiliaries[-1], network.init)
     return auxiliaries
 
 
@@ -144,12 +144,12 @@ def _linear(channels: int, classes: int, norm: str) -> nn.Module:
 
 
 def _mlp(channels: int, classes: int, hidden: int, released: bool) -> nn.Module:
-    layers = dense(4 * channels, hidden, hidden, hidden, classes, normalised=released)
+    layers = build_dense(4 * channels, hidden, hidden, hidden, classes, normalised=released)
     return nn.Sequential(nn.AdaptiveAvgPool2d(2), nn.Flatten(), *layers)
 
 
 def _predsim(channels: int, classes: int, sides: Sequence[int]) -> nn.Module:
-    return predsim.for_maps(channels, sides, classes)
+    return predsim.build_for_maps(channels, sides, classes)
 
 
 def _cnn(channels: int, classes: int, hidden: int, norm: str) -> nn.Module:
@@ -162,7 +162,7 @@ def _cnn(channels: int, classes: int, hidden: int, norm: str) -> nn.Module:
 def _copy(channels: int, classes: int, norm: str, remaining: Sequence[nn.Module], released: bool) -> nn.Module:
     body = nn.Sequential(*map(copy.deepcopy, remaining))
     if not released:
-        draw_(body)
+        reinitialise_(body)
     with torch.no_grad():
         last = body.eval()(torch.zeros(1, channels, 8, 8)).shape[1]
     return nn.Sequential(*body, classifier(last, classes, norm)).train()

@@ -13,8 +13,8 @@ from torch import Tensor, nn
 
 from unlocked import registry
 from unlocked.errors import choose
-from unlocked.vision.models import RESNET_PLANES, Shortcut, draw_, fresh_weights, try_module, unstride_narrow_
-from unlocked.vision.networks import IN_BLOCKS, NETWORKS, STEMS, add_network, scaled
+from unlocked.vision.models import RESNET_PLANES, Shortcut, fresh_weights, reinitialise_, try_module, unstride_narrow_
+from unlocked.vision.networks import IN_BLOCKS, NETWORKS, STEMS, add_network, scale_channels
 
 _Build = Callable[[int, float], Sequence[nn.Module]]
 _CHAINS: dict[str, _Build] = {}  # users' nets
@@ -60,7 +60,7 @@ def build(
             strided convolutions leave at least one pixel.
         width: Factor on the channels of every layer; the paper uses 1.
         norm: `batch`, or `group`, with which the samples of a batch do not affect each other.
-        init: How weights are initialised (see `models.draw_`); auxiliary nets built for these blocks use it too.
+        init: How weights are initialised (see `models.reinitialise_`), also in these blocks' auxiliary nets.
         seed: Seed of the initialisation, which then leaves torch's global generators unchanged. None draws from the
             global generators.
         stem: `small` is a 3×3 convolution, which keeps the resolution. `original` is that of He et al. for large
@@ -74,7 +74,7 @@ def build(
         with fresh_weights(seed, "blocks"):
             return _build_chain(name, channels, width, norm, init)
     plain = choose("model", name, IN_BLOCKS) == "resnet18_16"
-    before = scaled(RESNET_PLANES[0], width)
+    before = scale_channels(RESNET_PLANES[0], width)
     units: list[tuple[nn.Module, int]] = []  # modules and their output channels
     is_small = choose("stem", stem, STEMS) == "small"
     strides = [STEMS[stem]]  # of the stem, then of every unit
@@ -83,13 +83,13 @@ def build(
         for stage, planes in enumerate(RESNET_PLANES):
             for position in range(4 if plain else 2):
                 stride = 2 if stage > 0 and position == 0 else 1
-                after = scaled(planes, width)
+                after = scale_channels(planes, width)
                 unit = (_build_conv_layer if plain else ResidualBlock)(before, after, stride, norm)
                 units.append((unit if units else nn.Sequential(first, unit), after))
                 strides.append(strides[-1] * stride)
                 before = after
         if init != "default":
-            draw_(nn.ModuleList(unit for unit, _ in units), init)
+            reinitialise_(nn.ModuleList(unit for unit, _ in units), init)
     if name == "resnet18_2":
         units = [(nn.Sequential(*(unit for unit, _ in half)), half[-1][1]) for half in (units[:4], units[4:])]
         strides = strides[::4]
@@ -128,7 +128,7 @@ def _build_chain(name: str, channels: int, width: float, norm: str, init: str) -
     modules = nn.ModuleList(_CHAINS[name](channels, width))
     unstride_narrow_(modules)
     if init != "default":
-        draw_(modules, init)
+        reinitialise_(modules, init)
     features = torch.zeros(2, channels, _PROBE_SIZE, _PROBE_SIZE)
     shapes = []
     for index, block in enumerate(modules):

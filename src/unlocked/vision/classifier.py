@@ -17,7 +17,7 @@ from torchvision.transforms.functional import to_pil_image
 
 from unlocked.errors import SettingError
 from unlocked.vision.data import Description, viewer
-from unlocked.vision.data.files import reading
+from unlocked.vision.data.files import explain_unreadable
 from unlocked.vision.data.splits import Scale, crop_centre, normalise
 
 Picture: TypeAlias = str | os.PathLike[str] | Image | Tensor
@@ -85,14 +85,14 @@ class Classifier(nn.Module):
         if isinstance(image, Image):
             return self._scale(image.copy())
         content = Path(image).read_bytes()
-        with reading(Path(image)):
+        with explain_unreadable(Path(image)):
             return self._scale(viewer.open_image(io.BytesIO(content)))
 
     def _scale(self, image: Image) -> np.ndarray:
         inputs = self.inputs
         if self._is_streamed:
-            return crop_centre(viewer.show(image, window=inputs.window), inputs.size).transpose(2, 0, 1)
-        return viewer.scale(image, inputs.channels, inputs.size, inputs.window, self._by_area)
+            return crop_centre(viewer.decode_to_8_bits(image, window=inputs.window), inputs.size).transpose(2, 0, 1)
+        return viewer.crop_and_scale(image, inputs.channels, inputs.size, inputs.window, self._by_area)
 
 
 def _list_images(images: Iterable[Picture]) -> list[Picture]:

@@ -19,9 +19,9 @@ from torch.nn import functional
 
 from unlocked import registry, seeding
 from unlocked._utils.generators import GlobalGenerators, TorchGenerators
-from unlocked.errors import choose, named
+from unlocked.errors import choose, format_with_type
 from unlocked.vision.module_state import copy_module
-from unlocked.vision.networks import NETWORKS, SMALL_IMAGE, add_network, scaled
+from unlocked.vision.networks import NETWORKS, SMALL_IMAGE, add_network, scale_channels
 
 _Build = Callable[[int, int, int, float], nn.Module]
 MLP_UNITS = (64, 64)
@@ -58,7 +58,7 @@ def seeded_globally(seed: int) -> Iterator[None]:
         yield
 
 
-def draw_(module: nn.Module, init: str = "default") -> None:
+def reinitialise_(module: nn.Module, init: str = "default") -> None:
     """Initialise the weights of all layers again, in place.
 
     `init` is `default` for torch's initialisation, or `as_released` for that of the released code of the forward
@@ -122,7 +122,9 @@ def try_module(kind: str, name: str, module: nn.Module, inputs: Tensor) -> Any:
         with torch.no_grad():
             return copy_module(module).eval()(inputs)
     except Exception as error:
-        registry.require(kind, name, False, f"must give a module for inputs {tuple(inputs.shape)}: {named(error)}")
+        registry.require(
+            kind, name, False, f"must give a module for inputs {tuple(inputs.shape)}: {format_with_type(error)}"
+        )
 
 
 def check_logits(kind: str, name: str, module: nn.Module, shape: tuple[int, ...], classes: int) -> nn.Module:
@@ -146,7 +148,7 @@ def unstride_narrow_(module: nn.Module) -> None:
             layer.stride = (1, 1)
 
 
-def dense(*sizes: int, normalised: bool = False) -> nn.Sequential:
+def build_dense(*sizes: int, normalised: bool = False) -> nn.Sequential:
     """Build linear layers of the given sizes, which map (N, first size) to (N, last size), with ReLU between them.
 
     If `normalised`, there is BatchNorm before every ReLU, and only the last layer has a bias.
@@ -162,8 +164,8 @@ def dense(*sizes: int, normalised: bool = False) -> nn.Sequential:
 
 def _mlp(classes: int, channels: int, size: int, width: float) -> nn.Module:
     """Build a perceptron with two hidden layers of 64 × width units and ReLU."""
-    hidden = (scaled(units, width) for units in MLP_UNITS)
-    return nn.Sequential(nn.Flatten(), *dense(channels * size**2, *hidden, classes))
+    hidden = (scale_channels(units, width) for units in MLP_UNITS)
+    return nn.Sequential(nn.Flatten(), *build_dense(channels * size**2, *hidden, classes))
 
 
 def _conv(classes: int, channels: int, _size: int, width: float) -> nn.Module:
@@ -173,7 +175,7 @@ def _conv(classes: int, channels: int, _size: int, width: float) -> nn.Module:
     """
     layers: list[nn.Module] = []
     for planes, stride in CONV_STAGES:
-        outputs = scaled(planes, width)
+        outputs = scale_channels(planes, width)
         norm = nn.GroupNorm(math.gcd(4, outputs), outputs)  # four groups if the channels can be divided by 4
         layers += [nn.Conv2d(channels, outputs, 3, stride, padding=1, bias=False), norm, nn.ReLU()]
         channels = outputs
@@ -195,7 +197,7 @@ def _resnet(
     block = getattr(resnet, block_name)
     small = size <= SMALL_IMAGE
     kernel, stride = (3, 1) if small else (7, 2)
-    inputs = scaled(RESNET_PLANES[0], width)
+    inputs = scale_channels(RESNET_PLANES[0], width)
     net: OrderedDict[str, nn.Module] = OrderedDict()
     net["conv1"] = nn.Conv2d(channels, inputs, kernel, stride, padding=kernel // 2, bias=False)
     net["bn1"] = nn.BatchNorm2d(inputs)
@@ -203,9 +205,9 @@ def _resnet(
     net["maxpool"] = nn.Identity() if small else nn.MaxPool2d(3, stride=2, padding=1)
     for stage, planes in enumerate(RESNET_PLANES):
         net[f"layer{stage + 1}"] = _build_stage(
-            block, inputs, scaled(planes, width), blocks[stage], stride=min(stage, 1) + 1
+            block, inputs, scale_channels(planes, width), blocks[stage], stride=min(stage, 1) + 1
         )
-        inputs = scaled(planes, width) * block.expansion
+        inputs = scale_channels(planes, width) * block.expansion
     net |= {"avgpool": nn.AdaptiveAvgPool2d(1), "flatten": nn.Flatten(), "fc": nn.Linear(inputs, classes)}
     for module in nn.Sequential(net).modules():
         if isinstance(module, nn.Conv2d):

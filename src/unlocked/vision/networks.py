@@ -165,7 +165,7 @@ def cost(
     return Cost(linear + kernels, linear + macs, activations)
 
 
-def described(name: str, width: float = 1.0) -> str:
+def describe_network(name: str, width: float = 1.0) -> str:
     """Return a network's title with its width, for captions, e.g. `ResNet-18, 1/8 of the width`."""
     from unlocked._utils.units import format_fraction  # needs the workflow's packages, which the methods do not
 
@@ -175,10 +175,10 @@ def described(name: str, width: float = 1.0) -> str:
 
 def check_width(name: str, width: float) -> None:
     """Raise `SettingError` if a layer of the network would have no channels at this width."""
-    scaled(NETWORKS[choose("model", name, NETWORKS)].thinnest, width)
+    scale_channels(NETWORKS[choose("model", name, NETWORKS)].thinnest, width)
 
 
-def scaled(channels: int, width: float) -> int:
+def scale_channels(channels: int, width: float) -> int:
     """Return `channels` times the width factor, rounded. Raises `SettingError` if that is zero."""
     if not (0 < width < 1e6 and round(channels * width)):
         raise SettingError("width", width, f"must leave at least one of {channels} channels, so {1 / channels} or more")

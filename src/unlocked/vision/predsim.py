@@ -71,7 +71,7 @@ class Spread(nn.Module):
         return _safe_sqrt(centred.square().mean(1))  # several times faster than `std`
 
 
-def for_maps(channels: int, sides: Sequence[int], classes: int) -> Predsim:
+def build_for_maps(channels: int, sides: Sequence[int], classes: int) -> Predsim:
     """Build the net for outputs (N, channels, *sides).
 
     The embedding is the `Spread` after a 3×3 convolution. The classifier is a linear layer after average pooling, which

@@ -27,7 +27,7 @@ import torch
 from unlocked import launcher
 from unlocked._utils import paths
 from unlocked._utils.units import human_bytes, human_time
-from unlocked.errors import DataError, one_line
+from unlocked.errors import DataError, format_one_line
 from unlocked.papers import PAPERS
 from unlocked.papers.run import OVERHEAD
 from unlocked.planning import gpus
@@ -74,40 +74,40 @@ def examine(root: Path, results: Path) -> Iterator[Finding]:
     yield Finding("cores", f"{usable_cores()} usable of {os.cpu_count()}")
     memory = psutil.virtual_memory()
     yield Finding("memory", f"{human_bytes(memory.total)}, {human_bytes(memory.available)} free")
-    yield _gpu()
+    yield _check_gpus()
     for name in data.DATASETS:
         try:
             yield Finding(f"data {name}", data.source(name, root))
         except DataError as error:
-            yield Finding(f"data {name}", "not found", one_line(error))
+            yield Finding(f"data {name}", "not found", format_one_line(error))
     yield check_slurm()
     yield check_storage(results)
     yield from check_surroundings()
 
 
-def _gpu() -> Finding:
+def _check_gpus() -> Finding:
     """Name the GPUs, and say why torch cannot use some of them."""
-    if not gpus.count():
+    if not gpus.count_gpus():
         return Finding(
             "gpu", "none that torch can use; the quick and reduced scales run without", gpus.explain_old_driver()
         )
     try:
-        found = [torch.cuda.get_device_properties(index) for index in range(gpus.count())]
+        found = [torch.cuda.get_device_properties(index) for index in range(gpus.count_gpus())]
     except RuntimeError as error:
-        return Finding("gpu", "CUDA does not start", one_line(error))
+        return Finding("gpu", "CUDA does not start", format_one_line(error))
     names = "; ".join(f"{gpu.name}, {human_bytes(gpu.total_memory)}" for gpu in found)
-    problems = "; ".join(filter(None, map(_gpu_problem, range(len(found)))))
+    problems = "; ".join(filter(None, map(_explain_gpu_failure, range(len(found)))))
     return Finding("gpu", f"{names}; one training at a time, or --resources gpu=N", problems)
 
 
-def _gpu_problem(index: int) -> str:
+def _explain_gpu_failure(index: int) -> str:
     """Return why nothing can be computed on a GPU, e.g. because it is taken or full; an empty string if it works."""
     if problem := gpus.explain_missing_kernels(index):
         return problem
     try:
         torch.ones(1, device=f"cuda:{index}").sum().item()
     except RuntimeError as error:
-        return f"GPU {index} fails with {one_line(error)[:120]!r}"
+        return f"GPU {index} fails with {format_one_line(error)[:120]!r}"
     return ""
 
 
@@ -165,7 +165,7 @@ def check_storage(results: Path) -> Finding:
     return Finding("disk", f"{human_bytes(free)} free for {results}", advice)
 
 
-def gradient_seconds(name: str, dataset: str, size: int, batch: int, device: str) -> float:
+def time_gradient(name: str, dataset: str, size: int, batch: int, device: str) -> float:
     """Return the shortest time of a gradient with one thread, in seconds; on a CPU, the CPU time of this process."""
     about = data.DATASETS[dataset]
     net = models.build(name, classes=about.classes, channels=about.channels, size=size, seed=0).to(device)
@@ -180,7 +180,7 @@ def gradient_seconds(name: str, dataset: str, size: int, batch: int, device: str
     return min(timer.repeat(5, number)) / number
 
 
-def costs(plan: Plan, factor: float, device: str) -> Iterator[dict[str, Any]]:
+def estimate_costs(plan: Plan, factor: float, device: str) -> Iterator[dict[str, Any]]:
     """Estimate the cost of each paper's runs here, if a gradient takes `factor` times as long as the plan assumes."""
     at_once = usable_cores() if device == "cpu" else 1
     for paper in PAPERS:
@@ -200,13 +200,19 @@ def costs(plan: Plan, factor: float, device: str) -> Iterator[dict[str, Any]]:
 
 def build_report(root: Path, results: Path) -> dict[str, Any]:
     """Return the whole report as plain values: the findings, and the cost of every scale."""
-    working = (f"cuda:{index}" if index else "cuda" for index in range(gpus.count()) if not _gpu_problem(index))
+    working = (
+        f"cuda:{index}" if index else "cuda" for index in range(gpus.count_gpus()) if not _explain_gpu_failure(index)
+    )
     device = next(working, "cpu")
     # On a GPU, networks as small as these cost only the fixed overhead per gradient.
     expected = REFERENCE if device == "cpu" else dict.fromkeys(REFERENCE, OVERHEAD["cuda"])
-    slowness = {name: gradient_seconds(*net, device) / expected[name] for name, net in CALIBRATION.items()}
+    slowness = {name: time_gradient(*net, device) / expected[name] for name, net in CALIBRATION.items()}
     plans = [Plan(scale, (), {"device": device}) for scale in SCALES]
-    rows = [row for plan in plans for row in costs(plan, slowness.get(plan.scale.name, slowness["reduced"]), device)]
+    rows = [
+        row
+        for plan in plans
+        for row in estimate_costs(plan, slowness.get(plan.scale.name, slowness["reduced"]), device)
+    ]
     findings = [asdict(one) for one in examine(root, results)]
     return {"findings": findings, "device": device, "slowness": slowness, "costs": rows}
 

@@ -10,13 +10,16 @@ from dataclasses import MISSING
 from unlocked.papers import PAPERS
 from unlocked.papers.run import PaperScale, Run
 from unlocked.planning.config import ROOT, OwnMethods, ScaleHead, first_line
-from unlocked.settings import Spec, dotted, names, specs
+from unlocked.settings import Spec, list_dotted_names, list_fields, list_specs
 from unlocked.workflow.setup import WorkflowSettings
 
 PAGE = ROOT / "docs" / "settings.md"
 TYPES = {int: "integer", float: "number", bool: "boolean", str: "string", dict: "object"}
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
-RUNTIMES = [*dict.fromkeys(spec.kind for kind in KINDS for spec in specs(kind) if spec.name == "runtime"), OwnMethods]
+RUNTIMES = [
+    *dict.fromkeys(spec.kind for kind in KINDS for spec in list_specs(kind) if spec.name == "runtime"),
+    OwnMethods,
+]
 HEAD = ("setting", "default", "values", "meaning", "of")
 GENEROUS = 1e5  # upper bounds from here on only catch slips, and are not shown
 Declared = Iterable[tuple[str, Spec]]  # pairs of dotted name and declaration
@@ -71,32 +74,36 @@ def is_fixed(spec: Spec) -> bool:
     return len(spec.rule.allowed() or ()) == 1
 
 
-def about(kind: type[Run]) -> str:
-    chosen = ", ".join(f"{spec.name}={spec.default}" for spec in specs(kind) if is_fixed(spec))
+def describe_kind(kind: type[Run]) -> str:
+    chosen = ", ".join(f"{spec.name}={spec.default}" for spec in list_specs(kind) if is_fixed(spec))
     return f"`{kind.__name__}`: {first_line(kind)}" + (f" ({chosen})" if chosen else "")
 
 
-def free_settings(kind: type[Run]) -> list[tuple[str, Spec]]:
+def list_free_settings(kind: type[Run]) -> list[tuple[str, Spec]]:
     """Return the settings that users can choose for this kind of run, except those for how it is executed."""
-    return [(name, spec) for name, spec in names(kind) if not name.startswith("runtime.") and not is_fixed(spec)]
+    return [(name, spec) for name, spec in list_fields(kind) if not name.startswith("runtime.") and not is_fixed(spec)]
 
 
 def render_page() -> str:
-    trainings = [list_rows(free_settings(kind)) for kind in KINDS if "data.name" in dotted(kind)]
+    trainings = [list_rows(list_free_settings(kind)) for kind in KINDS if "data.name" in list_dotted_names(kind)]
     shared = [row for row in trainings[0] if all(row in rows for rows in trainings)]
     parts = [ABOUT, render_table(shared)]
     for key, paper in PAPERS.items():
-        kinds = "".join(f"{number}. {about(kind)}\n" for number, kind in enumerate(paper.kinds, 1))
-        tables = [list_rows(free_settings(kind)) for kind in paper.kinds]
+        kinds = "".join(f"{number}. {describe_kind(kind)}\n" for number, kind in enumerate(paper.kinds, 1))
+        tables = [list_rows(list_free_settings(kind)) for kind in paper.kinds]
         without_network = {row for rows in tables if rows not in trainings for row in rows}
         parts.append(f"## {paper.title}\n\n`paper: {key}`. Kinds of run:\n\n{kinds}")
         parts.append(render_table(*tables, without={*shared} - without_network))
     runtimes = "".join(f"{number}. {first_line(cls)}\n" for number, cls in enumerate(RUNTIMES, 1))
-    parts += [RUNTIME, runtimes, render_table(*(list_rows(names(cls)) for cls in RUNTIMES))]
-    scales = [*names(ScaleHead), *names(PaperScale, "<paper>.")]
+    parts += [RUNTIME, runtimes, render_table(*(list_rows(list_fields(cls)) for cls in RUNTIMES))]
+    scales = [*list_fields(ScaleHead), *list_fields(PaperScale, "<paper>.")]
     for key, paper in PAPERS.items():
-        scales += [(f"{key}.{name}", spec) for name, spec in names(paper.scale) if name not in dotted(PaperScale)]
-    parts += [SCALES, render_table(list_rows(scales)), WORKFLOW, render_table(list_rows(names(WorkflowSettings)))]
+        scales += [
+            (f"{key}.{name}", spec)
+            for name, spec in list_fields(paper.scale)
+            if name not in list_dotted_names(PaperScale)
+        ]
+    parts += [SCALES, render_table(list_rows(scales)), WORKFLOW, render_table(list_rows(list_fields(WorkflowSettings)))]
     return "\n".join(parts)
 
 

@@ -19,7 +19,7 @@ from unlocked.planning import config, published
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.shipped_files import OWN, is_shipped
 from unlocked.planning.study import read_study
-from unlocked.settings import Settings, build, dotted, setting
+from unlocked.settings import Settings, build, list_dotted_names, setting
 from unlocked.store.catalogue import Catalogue
 from unlocked.store.integrity import refuse_impossible
 
@@ -101,7 +101,7 @@ class Setup:
         else:
             parts += [value for key, value in vars(scales[item.paper]).items() if key not in OF_TRAININGS]
         if item.config.kind == "table":
-            parts.append(published.digest(item.paper, item.id))
+            parts.append(published.digest_values(item.paper, item.id))
         for name in item.possible_runs:
             if name in trained or (name in self.catalogue.recorded and self.catalogue.is_valid(name)):
                 parts.append((name, self.plan.possible_runs[name].code))
@@ -116,10 +116,12 @@ def read_setup(values: Mapping[str, Any]) -> Setup:
     study = Path(str(values["study"])) if values.get("study") else None
     if study:
         values = _add_study(values, study)
-    runtime = {key: value for key, value in values.items() if key not in dotted(WorkflowSettings)}
-    known = sorted(dotted(WorkflowSettings) | dotted(config.OwnMethods) | config.list_runtime_names(*PAPERS))
+    runtime = {key: value for key, value in values.items() if key not in list_dotted_names(WorkflowSettings)}
+    known = sorted(
+        list_dotted_names(WorkflowSettings) | list_dotted_names(config.OwnMethods) | config.list_runtime_names(*PAPERS)
+    )
     for key in runtime:
-        if key.partition(".")[0] in {*PAPERS, *dotted(config.ScaleHead)}:
+        if key.partition(".")[0] in {*PAPERS, *list_dotted_names(config.ScaleHead)}:
             raise SettingError("--config", key, f'is a setting of the scale: --config set="{key}=..."')
         choose("--config", key, known)
     settings = _read_settings({key: value for key, value in values.items() if key not in runtime})

@@ -50,7 +50,7 @@ import torch
 from torch import Tensor
 
 from unlocked import seeding
-from unlocked.errors import named
+from unlocked.errors import format_with_type
 from unlocked.gossip.distributed.exchange import Memory
 from unlocked.gossip.distributed.ledger import Ledger, to_float_array
 from unlocked.gossip.distributed.streams import Answering, Offering, Stream, Turns
@@ -466,7 +466,7 @@ class Averaging:
 
     def fail(self, error: Exception) -> None:
         """End the gossip because of an unexpected error in one of its threads."""
-        self.stop(named(error))
+        self.stop(format_with_type(error))
         LOG.error("the gossip of rank %d has failed", self.rank, exc_info=error)
 
     def completed(self, peer: int, distance: float, seconds: float | None) -> None:

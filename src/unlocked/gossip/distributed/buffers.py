@@ -27,21 +27,21 @@ def list_untrained(model: nn.Module, frozen: Mapping[str, Tensor]) -> dict[str, 
     for place, name, tensor in named:
         if tensor is not None and id(tensor) not in seen and not is_lazy(tensor):
             seen.add(id(tensor))
-            by_name[plain_name(place, name)] = tensor
+            by_name[name_uncompiled(place, name)] = tensor
     return by_name
 
 
 def list_persistent(model: nn.Module) -> dict[str, Tensor]:
     """Return the buffers that are part of a model's `state_dict`, by name."""
     return {
-        plain_name(place, name): tensor
+        name_uncompiled(place, name): tensor
         for place, part in model.named_modules()
         for name, tensor in part._buffers.items()
         if tensor is not None and name not in part._non_persistent_buffers_set and not is_lazy(tensor)
     }
 
 
-def plain_name(place: str, name: str) -> str:
+def name_uncompiled(place: str, name: str) -> str:
     """Return the name of a tensor in the submodule `place`, the same with and without `torch.compile`."""
     return f"{place}.{name}".replace("_orig_mod.", "").removeprefix(".")
 
@@ -58,7 +58,7 @@ def describe_shape(tensor: Tensor) -> str:
     return f"{shard.dtype} {'nested' if shard.is_nested else [*shard.shape]}"
 
 
-def describe(tensor: Tensor) -> Description:
+def describe_tensor(tensor: Tensor) -> Description:
     """Return a tensor's dtype and shape, a checksum of its values, and whether it can be sent."""
     shard = local_shard(tensor)
     checksum = 0

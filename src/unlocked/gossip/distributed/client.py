@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 from torch import Tensor
 
-from unlocked.errors import named
+from unlocked.errors import format_with_type
 from unlocked.gossip.distributed import buffers
 from unlocked.gossip.distributed.averaging import DIAL_SECONDS, LOG, MAX_RETRY_SECONDS, Averaging
 from unlocked.gossip.distributed.means import Plan, Shown, Verdict
@@ -212,7 +212,7 @@ class Client:
         except CONNECTION_ERRORS:
             return ""
         except Exception as error:
-            return named(error)
+            return format_with_type(error)
         return f"the gossip service has failed: {message[1]}"
 
     def _connect_again(self) -> str:
@@ -298,7 +298,7 @@ class Client:
         try:
             sample = self._sample()
             counts = sample.counts and bool(np.isfinite(sample.x).all())
-            described = {name: buffers.describe(tensor) for name, tensor in sample.tensors.items()}
+            described = {name: buffers.describe_tensor(tensor) for name, tensor in sample.tensors.items()}
             self.say("shown", attempt, Shown(reduction.place, sample.layout, counts, described))
             if (plan := reduction.plans.get()) is None:
                 return
@@ -316,7 +316,7 @@ class Client:
             self.say("done", attempt, spread)
         except Exception as error:
             reduction.abort()
-            self.say("broken", attempt, named(error))
+            self.say("broken", attempt, format_with_type(error))
         finally:
             reduction.close()
 

@@ -40,7 +40,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import IO, Any, cast
 
-from unlocked.errors import named
+from unlocked.errors import format_with_type
 from unlocked.gossip.distributed import means
 from unlocked.gossip.distributed.wire import (
     CONNECTION_ERRORS,
@@ -103,7 +103,7 @@ class Service:
         """Tell all workers of an error in the service, and make `run` return."""
         with self.changed:
             if not self.failure:
-                self.failure = named(error)
+                self.failure = format_with_type(error)
                 for rank in self.here:
                     self.say(rank, "failed", self.failure)
             self.changed.notify_all()

@@ -150,7 +150,7 @@ def agree(model: nn.Module, parameters: list[Tensor], settings: Any, group: dist
 def broadcast_untrained(model: nn.Module, parameters: list[Tensor], group: dist.ProcessGroup | None) -> None:
     """Copy rank 0's buffers and frozen parameters to the ranks that have other values; warn of any that must stay."""
     tensors = buffers.list_untrained(model, list_frozen(model, parameters))
-    descriptions = {name: buffers.describe(tensor) for name, tensor in tensors.items()}
+    descriptions = {name: buffers.describe_tensor(tensor) for name, tensor in tensors.items()}
     names, apart = compare_tensors(all_gather(descriptions, group))
     for name in names:
         _broadcast(tensors[name], group, parameters[0])

@@ -28,9 +28,9 @@ from unlocked.papers.run import (
     NetworkEvaluation,
     NetworkRuntime,
     Run,
-    number,
+    format_number,
 )
-from unlocked.settings import Settings, flatten, inside, plain, setting
+from unlocked.settings import Settings, flatten, plain, prefixing_errors, setting
 from unlocked.vision import networks
 from unlocked.vision.partition import PARTITIONS
 
@@ -158,7 +158,7 @@ class ProcessRuntime(NetworkRuntime):
 
 def abbreviate_setting(key: str, value: Any) -> str:
     """Return the part of a run's name that shows an unusual setting, e.g. `released` or `c0.25`."""
-    return NAME_PREFIXES[key] + number(value) if key in NAME_PREFIXES else value
+    return NAME_PREFIXES[key] + format_number(value) if key in NAME_PREFIXES else value
 
 
 @dataclass(frozen=True)
@@ -189,7 +189,7 @@ class AcidRun(Run):
             topology.check(self.graph, self.workers)
             for name in ("fixed_count", "in_turn"):
                 self.refuse_idle(name, self.get("pairing") != "poisson", "pairing = availability")
-        with inside("clock"):
+        with prefixing_errors("clock"):
             self.clock.check_workers(self.workers)
 
     @property
@@ -206,7 +206,7 @@ class AcidRun(Run):
         values = flatten(plain(self))
         kind = [values[key] for key in ("study", "engine") if values.get(key, "virtual") not in ("training", "virtual")]
         graph = [values["graph"]] if "graph" in values else []
-        rate = [f"r{number(values['rate'])}"] if "rate" in values else []
+        rate = [f"r{format_number(values['rate'])}"] if "rate" in values else []
         special = [
             abbreviate_setting(key, values[key])
             for key, usual in UNNAMED_VALUES.items()
@@ -347,7 +347,7 @@ class Baseline(Gossip, NetworkRun):
     def check(self) -> None:
         super().check()
         if self.pairing == "poisson":
-            with inside("clock"):
+            with prefixing_errors("clock"):
                 self.clock.refuse_links("needs pairing = availability: poisson averages in no time")
 
 

@@ -8,8 +8,8 @@ from typing import ClassVar
 from unlocked.gossip.clock import Clock
 from unlocked.gossip.schedule import PAIRINGS
 from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum, estimate_bookkeeping
-from unlocked.papers.run import PROCESS_MB, CostEstimate, Points
-from unlocked.settings import Settings, inside, setting
+from unlocked.papers.run import PROCESS_MB, CostEstimate, EvaluationCount
+from unlocked.settings import Settings, prefixing_errors, setting
 
 SECONDS_PER_EVENT = 3.0e-5  # seconds per event
 SECONDS_PER_COORDINATE = 2.0e-9  # seconds per coordinate of an event's vector
@@ -41,7 +41,7 @@ class PlainSgd(Settings):
 
 
 @dataclass(frozen=True)
-class QuadraticPoints(Points):
+class QuadraticPoints(EvaluationCount):
     """How runs on the quadratic problem are evaluated."""
 
     disagreement: bool = setting(
@@ -57,7 +57,7 @@ class AveragingBaseline(Gossip, AcidRun):
     study: str = setting("averaging", "no gradients at all", names=("averaging",))
     method: str = setting("baseline", "gossip without momentum", names=("baseline",))
     quadratic: Averaging = setting(Averaging(), "the vectors")
-    evaluation: Points = setting(Points(), "what is measured")
+    evaluation: EvaluationCount = setting(EvaluationCount(), "what is measured")
     pairing: str = setting(
         "poisson",
         "workers average in pairs: whenever a random Poisson clock on their edge ticks (poisson, as in theory), or "
@@ -68,7 +68,7 @@ class AveragingBaseline(Gossip, AcidRun):
 
     def check(self) -> None:
         super().check()
-        with inside("clock"):
+        with prefixing_errors("clock"):
             self.clock.refuse_links("has no effect in a study, where averaging takes no time")
 
     @property

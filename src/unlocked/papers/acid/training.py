@@ -26,7 +26,7 @@ from unlocked.optim import Sgd, pop_mean_loss_
 from unlocked.papers.acid import common, gossip
 from unlocked.papers.acid.settings import Baseline
 from unlocked.papers.acid.study_settings import AveragingBaseline, QuadraticBaseline
-from unlocked.papers.base import Measurement, evaluation_points, spans
+from unlocked.papers.base import Measurement, list_evaluation_points, spans
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
@@ -126,7 +126,7 @@ class GossipTraining(Simulated):
             model, data, self.streams, engine.read, run.optim.clip, precision=run.runtime.precision
         )
         self.measures = gossip.Measures(run, model, data)
-        cuts = events.cut(evaluation_points(events.gradients, run.evaluation.points))
+        cuts = events.cut(list_evaluation_points(events.gradients, run.evaluation.points))
         super().__init__(events, cuts, engine, self.networks)
 
     def measure(self, spans: int) -> Measurement:

@@ -26,9 +26,9 @@ from unlocked.papers.run import (
     NetworkEvaluation,
     NetworkRuntime,
     Run,
-    number,
+    format_number,
 )
-from unlocked.settings import Settings, inside, setting
+from unlocked.settings import Settings, prefixing_errors, setting
 from unlocked.vision import networks
 
 # Time of an estimate relative to backpropagation, by (space, source of the guess), without auxiliary nets. Measured on
@@ -174,9 +174,9 @@ class ForwardRun(Run):
         probes = [f"{kind}probes" for kind in self.heads_and_probes[1:]]
         parts = [*self.list_name_parts(), *probes, f"b{networks.NETWORKS[model.name].blocks}"]
         if model.width != 1:
-            parts.append(f"w{number(model.width)}")
+            parts.append(f"w{format_number(model.width)}")
         if model.auxiliary_width is not None:
-            parts.append(f"aw{number(model.auxiliary_width)}")
+            parts.append(f"aw{format_number(model.auxiliary_width)}")
         if model.stem != "small":
             parts.append(f"{model.stem}stem")
         return "-".join(parts)
@@ -259,7 +259,7 @@ class Trained(ForwardRun):
         if self.optim.batch_size == 1 and self._normalises_single_values():
             right = "must be at least 2 with this stem or these probes: BatchNorm would have one value per channel"
             raise SettingError("optim.batch_size", 1, right)
-        with inside("runtime"):
+        with prefixing_errors("runtime"):
             self.method.check_precision(self.runtime.precision)
         per_sample = self.method.space == "weight" and not self.method.is_averaged
         if self.runtime.compile and (self.method.mode == "forward_mode" or per_sample):

@@ -10,7 +10,7 @@ import numpy as np
 
 from unlocked.errors import DataError
 from unlocked.vision.data import hub, images
-from unlocked.vision.data.files import fetch, reading
+from unlocked.vision.data.files import explain_unreadable, fetch
 from unlocked.vision.data.registry import Read, data_set
 
 MAX_FILE_BYTES = 50_000_000  # limit for the bytes of an unpacked file; the largest has 47 million
@@ -82,7 +82,7 @@ def read_idx(path: Path, sha256: str | None) -> np.ndarray:
     The format: two zero bytes, the data type, the number of dimensions, their sizes (big-endian, 4 bytes), the values.
     If `sha256` is given, the uncompressed content must have this checksum.
     """
-    with reading(path):
+    with explain_unreadable(path):
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
             content = file.read(MAX_FILE_BYTES + 1)
         if len(content) > MAX_FILE_BYTES:

@@ -12,13 +12,13 @@ from typing import Any, TypeVar
 
 import numpy as np
 
-from unlocked.errors import DataError, one_line
+from unlocked.errors import DataError, format_one_line
 
 T = TypeVar("T")
 
 
 @contextmanager
-def reading(path: Path) -> Iterator[None]:
+def explain_unreadable(path: Path) -> Iterator[None]:
     """Turn any exception in a `with` block into a `DataError` that names the file.
 
     All exceptions are caught because a damaged file can cause almost any of them.
@@ -26,7 +26,7 @@ def reading(path: Path) -> Iterator[None]:
     try:
         yield
     except Exception as error:
-        raise DataError(f"{path} is damaged: {one_line(error)}") from error
+        raise DataError(f"{path} is damaged: {format_one_line(error)}") from error
 
 
 @contextmanager
@@ -62,7 +62,7 @@ def fetch(may: bool, missing: str, advice: str, download: Callable[[], T]) -> T:
     try:
         return download()
     except Exception as error:  # the advice is the same for errors of the network, server and archive
-        raise DataError(f"{missing} and could not be downloaded ({one_line(error)}): {advice}") from error
+        raise DataError(f"{missing} and could not be downloaded ({format_one_line(error)}): {advice}") from error
 
 
 def read_pickled_batches(
@@ -79,7 +79,11 @@ def read_pickled_batches(
     all_labels = []
     count = 0
     for path in paths:
-        with reading(path), path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        with (
+            explain_unreadable(path),
+            path.open("rb") as file,
+            mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
+        ):
             _check_sizes(content)
             batch = _ArrayUnpickler(content, encoding="latin1").load()  # Python 2 wrote CIFAR's files
             images = batch["data"]

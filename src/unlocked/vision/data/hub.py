@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from unlocked._utils.atomic import atomically
+from unlocked._utils.atomic import write_atomically
 from unlocked._utils.console import say
 from unlocked.vision.data import disk_cache, images, layouts
 from unlocked.vision.data.registry import DATASETS, Part, Read
@@ -76,7 +76,7 @@ def download_copy(name: str, root: Path, verify: bool) -> Read:
         raise ValueError(f"the pixels or labels in {files[0].parent} are not the original's")
     folder = root / name / f"hub-{repository.revision[:8]}"
     for part, path, (pixels, _) in zip(PARTS, files, parts, strict=True):
-        copy = atomically(folder / path.name, partial(shutil.copyfile, path))
+        copy = write_atomically(folder / path.name, partial(shutil.copyfile, path))
         disk_cache.load_array([str(copy)], folder, part, partial(np.asarray, pixels))
     train, test = (layouts.read_table([folder / path.name]) for path in files)
     return images.BenchmarkCopy(about, folder, train, test).read(verify)

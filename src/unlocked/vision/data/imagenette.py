@@ -10,7 +10,7 @@ from pathlib import Path
 
 from unlocked.errors import DataError
 from unlocked.vision.data import disk_cache, images
-from unlocked.vision.data.files import fetch, reading
+from unlocked.vision.data.files import explain_unreadable, fetch
 from unlocked.vision.data.registry import DATASETS, Read, data_set
 
 URL = "https://s3.amazonaws.com/fast-ai-imageclas"
@@ -93,7 +93,7 @@ def _unpack(archive: Path, folder: Path) -> None:
 def _read_images(archive: Path) -> Iterator[tuple[str, bytes]]:
     """Yield the name, `<part>/<class>/<file>`, and the bytes of each image in an archive."""
     # Unlike `tarfile`'s streams, `gzip` notices if a file is cut off.
-    with reading(archive), gzip.open(archive) as stream, tarfile.open(fileobj=stream, mode="r|") as members:
+    with explain_unreadable(archive), gzip.open(archive) as stream, tarfile.open(fileobj=stream, mode="r|") as members:
         for member in members:
             name = re.search(r"(?:^|/)((train|val)/\w+/\w+\.\w+)$", member.name)
             if name and member.isfile() and (file := members.extractfile(member)):

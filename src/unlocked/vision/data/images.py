@@ -22,7 +22,7 @@ import numpy as np
 
 from unlocked.errors import DataError
 from unlocked.vision.data import disk_cache, layouts, viewer
-from unlocked.vision.data.files import convert_colours, reading
+from unlocked.vision.data.files import convert_colours, explain_unreadable
 from unlocked.vision.data.layouts import Encoded, list_class_folders, list_subfolders
 from unlocked.vision.data.registry import DATASETS, Description, Part, Read
 
@@ -176,7 +176,7 @@ def find(about: Description, root: Path) -> BenchmarkCopy | None:
     if not about.folders or about.archived(root):
         return None
     for folder in find_named_folders(root, about.folders):
-        for place in layouts.search(folder, lambda below: not _is_of_another(about, below)):
+        for place in layouts.search_folders(folder, lambda below: not _is_of_another(about, below)):
             for find_parts in (layouts.find_tables, layouts.find_pictures):
                 if (parts := find_parts(place, about.tested)) and parts[1]:
                     return BenchmarkCopy(about, place, parts[0], parts[1])
@@ -223,7 +223,7 @@ def _inspect_image(where: str, content: bytes, use: Any) -> Any:
     """Open an encoded image and return `use(image)`. Raises `DataError` with its location if it is damaged."""
     from PIL import Image, UnidentifiedImageError
 
-    with reading(Path(where)):
+    with explain_unreadable(Path(where)):
         try:
             with Image.open(io.BytesIO(content)) as image:
                 return use(image)

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 
 from unlocked.errors import DataError
-from unlocked.vision.data.files import reading
+from unlocked.vision.data.files import explain_unreadable
 
 JPEG = (".jpg", ".jpeg", ".jfif")
 SUFFIXES = (*JPEG, ".png", ".ppm", ".bmp", ".pgm", ".tif", ".tiff", ".webp")
@@ -86,7 +86,7 @@ def list_subfolders(folder: Path) -> list[Path]:
     return _list_visible(folder, folders=True)
 
 
-def search(folder: Path, enters: Callable[[Path], bool] = lambda _: True) -> Iterator[Path]:
+def search_folders(folder: Path, enters: Callable[[Path], bool] = lambda _: True) -> Iterator[Path]:
     """Yield a folder and those of its subfolders that `enters` accepts, level by level."""
     level = [folder]
     for _ in range(SEARCH_DEPTH):
@@ -123,7 +123,7 @@ def read_table(shards: Sequence[Path]) -> Encoded:
     """Read the labels from some tables, and find the column that holds the images."""
     classes = []
     for path in shards:
-        with reading(path), _open_table(path) as (schema, batches):
+        with explain_unreadable(path), _open_table(path) as (schema, batches):
             types = {field.name: str(field.type) for field in schema}
             images = [name for name, kind in types.items() if "binary" in kind]
             images.sort(key=lambda name: name not in ("image", "img"))
@@ -139,7 +139,7 @@ def read_table(shards: Sequence[Path]) -> Encoded:
 def _read_table_images(path: Path, column: str) -> Iterator[tuple[str, bytes]]:
     """Yield location and bytes of the image in each row. A value is either the bytes, or a structure that has them."""
     row = 0
-    with reading(path), _open_table(path) as (_, batches):
+    with explain_unreadable(path), _open_table(path) as (_, batches):
         for batch in batches([column]):
             for image in batch.column(0).to_pylist():
                 content = image["bytes"] if isinstance(image, dict) else image
@@ -192,7 +192,7 @@ def find_classified(folder: Path) -> Encoded | None:
     files = _list_images(folder / "images") or _list_loose_images(folder)
     if table is None or not files:
         return None
-    with reading(table):  # a line has an image's name, its class such as n01443537, and bounding boxes
+    with explain_unreadable(table):  # a line has an image's name, its class such as n01443537, and bounding boxes
         classes = dict(re.findall(r"^(\w+)\S*?[\t,;](n\d+)", table.read_text("utf-8-sig"), re.MULTILINE))
     if lost := [path for path in files if Path(path).stem not in classes]:
         raise DataError(f"{table}: no line has the class of {Path(lost[0]).name}")

@@ -183,7 +183,9 @@ class OwnImages(images.EncodedImages):
         """Return an image as uint8 (channels, size, size), or None if it cannot be decoded."""
         try:
             image = viewer.open_image(io.BytesIO(content))
-            return viewer.scale(image, self.about.channels, size, self.window, by_area=not self.about.is_folder)
+            return viewer.crop_and_scale(
+                image, self.about.channels, size, self.window, by_area=not self.about.is_folder
+            )
         except MemoryError:
             raise
         except Exception:  # a damaged file can cause almost any

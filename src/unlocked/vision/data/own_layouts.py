@@ -54,7 +54,7 @@ def _unwrap(folder: Path) -> Path:
 
 
 def _find_in_tables(folder: Path, tested: Sequence[str]) -> Layout | None:
-    for place in layouts.search(folder):
+    for place in layouts.search_folders(folder):
         if tables := layouts.find_tables(place, tested):
             return Layout(place, *tables, [])
     return None

@@ -22,7 +22,7 @@ import torch.nn.functional as F
 from torch import Tensor
 
 from unlocked.vision.data import viewer
-from unlocked.vision.data.files import convert_colours, reading
+from unlocked.vision.data.files import convert_colours, explain_unreadable
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -189,9 +189,9 @@ class StreamedSplit(_Batches):
         from torchvision.transforms import functional
 
         path = Path(self.files[index])
-        with reading(path):
+        with explain_unreadable(path):
             if self.as_shown:
-                image = viewer.show(viewer.open_image(io.BytesIO(path.read_bytes())), window=self.window)
+                image = viewer.decode_to_8_bits(viewer.open_image(io.BytesIO(path.read_bytes())), window=self.window)
             else:
                 with PIL.Image.open(path) as opened:
                     image = convert_colours(opened, "RGB")

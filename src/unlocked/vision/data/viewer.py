@@ -104,12 +104,12 @@ def is_blanked(image: Image, window: Window) -> bool:
     if not (has_16_bits or is_deep(image) or _is_transparent(image)):
         return False
     with suppress(OSError, SyntaxError):
-        pixels = np.asarray(show(image, window=window))
+        pixels = np.asarray(decode_to_8_bits(image, window=window))
         return bool(pixels.min() >= 240 if _is_transparent(image) else pixels.max() <= 16)
     return False
 
 
-def show(image: Image, channels: int = 3, least: int = FULL_DECODE_PIXELS, window: Window = None) -> Image:
+def decode_to_8_bits(image: Image, channels: int = 3, least: int = FULL_DECODE_PIXELS, window: Window = None) -> Image:
     """Decode an image, or the first of several in a file, to 8 bits per channel.
 
     JPEG images are decoded at a half to an eighth of their size, which is faster, if `least` pixels remain on each
@@ -131,8 +131,8 @@ def show(image: Image, channels: int = 3, least: int = FULL_DECODE_PIXELS, windo
     return _in_srgb(_on_white(_in_eight_bits(image, window)), profile).convert(MODES[channels])
 
 
-def scale(image: Image, channels: int, size: int, window: Window, by_area: bool) -> np.ndarray:
-    """Return the central square of what `show` shows, as uint8 (channels, size, size).
+def crop_and_scale(image: Image, channels: int, size: int, window: Window, by_area: bool) -> np.ndarray:
+    """Return the central square of the decoded image, as uint8 (channels, size, size).
 
     With `by_area`, a square image is scaled like those of the benchmarks.
     """
@@ -140,9 +140,9 @@ def scale(image: Image, channels: int, size: int, window: Window, by_area: bool)
     from PIL.Image import Resampling
 
     if by_area and image.width == image.height:
-        pixels = np.atleast_3d(np.array(show(image, channels, window=window))).transpose(2, 0, 1)
+        pixels = np.atleast_3d(np.array(decode_to_8_bits(image, channels, window=window))).transpose(2, 0, 1)
         return scale_by_area(torch.from_numpy(pixels)[None], size)[0].numpy()
-    image = show(image, channels, 4 * size, window)
+    image = decode_to_8_bits(image, channels, 4 * size, window)
     side = min(image.size)
     left = (image.width - side) // 2
     top = (image.height - side) // 2

@@ -73,8 +73,8 @@ def test_ranks_come_for_each_run_until_they_are_dismissed(store: torch.distribut
     with socket.create_server(("127.0.0.1", 0)) as closed:
         store.set(launch.ADDRESS, f"127.0.0.1 {closed.getsockname()[1]}")
     with ThreadPoolExecutor() as pool:
-        ranks = [pool.submit(launch.follow, launcher.ProcessRank(rank, 3), None) for rank in (1, 2)]
-        with launch.together(launcher.ProcessRank(0, 3), SimpleNamespace(interface="lo")):
+        ranks = [pool.submit(launch.follow_rank_0, launcher.ProcessRank(rank, 3), None) for rank in (1, 2)]
+        with launch.leading_ranks(launcher.ProcessRank(0, 3), SimpleNamespace(interface="lo")):
             for _ in range(2):
                 channels, processes = launch.start_workers([1], SimpleNamespace(method="acid"), None)
                 assert ({*channels}, processes) == ({1, 2}, {})
@@ -91,7 +91,7 @@ def test_a_rank_with_another_key_is_turned_away(monkeypatch: pytest.MonkeyPatch)
         accepted = pool.submit(reception.accept)
         monkeypatch.setenv(wire.KEY, "another")
         with pytest.raises(MachineError, match=wire.KEY):
-            launch.follow(launcher.ProcessRank(1, 2), None)
+            launch.follow_rank_0(launcher.ProcessRank(1, 2), None)
         channel = wire.connect(*reception.listener.getsockname(), reception.key, 1)
         assert [*accepted.result()] == [1]
         for end in (channel, accepted.result()[1]):
@@ -103,13 +103,13 @@ def test_a_missing_rank_0_is_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv(name, value)
     monkeypatch.delenv("MASTER_ADDR", raising=False)
     with pytest.raises(MachineError, match="<no MASTER_ADDR>"):
-        launch.follow(launcher.ProcessRank(1, 2), None)
+        launch.follow_rank_0(launcher.ProcessRank(1, 2), None)
     with socket.create_server(("127.0.0.1", 0)) as closed:
         monkeypatch.setenv("MASTER_PORT", str(closed.getsockname()[1]))
     monkeypatch.setenv("MASTER_ADDR", "127.0.0.1")
     monkeypatch.setattr(launch, "START_SECONDS", 0.5)
     with pytest.raises(MachineError, match=r"127\.0\.0\.1:") as caught:
-        launch.follow(launcher.ProcessRank(1, 2), None)
+        launch.follow_rank_0(launcher.ProcessRank(1, 2), None)
     assert "\n" not in str(caught.value)
 
 

@@ -87,7 +87,7 @@ def group_by_regime(frames: Frames) -> dict[str, Frames]:
     for (name, width, workers, partition, clip), runs in frames.runs.groupby(REGIME, dropna=False, sort=False):
         data = f", {PARTITION_NAMES[partition]}" if partition != "iid" else ""
         clipped = "" if pd.isna(clip) else ", clipped"
-        title = f"{networks.described(name, width)}{clipped}, n = {workers}{data}"
+        title = f"{networks.describe_network(name, width)}{clipped}, n = {workers}{data}"
         groups[title] = frames.where(frames.runs.index.isin(runs.index))
     return groups
 

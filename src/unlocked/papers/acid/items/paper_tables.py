@@ -14,7 +14,7 @@ from unlocked.items.cell import TableCell
 from unlocked.items.comparison import Place, compare_cells, format_ours, tabulate_cells
 from unlocked.items.context import Context
 from unlocked.items.measures import fit_exponent
-from unlocked.items.table import NONE, OURS, PUBLISHED, Format, Row, Table, number, tabulate
+from unlocked.items.table import NONE, OURS, PUBLISHED, Format, Row, Table, make_number_format, tabulate
 from unlocked.papers.acid import cluster
 from unlocked.papers.acid.items.methods import NAMES, TITLES, chi
 
@@ -123,7 +123,7 @@ def table_3(context: Context) -> Table:
         lambda cell: [(TIME_ROWS[cell["method"]], f"n = {cell['workers']}")],
         corner="training time (minutes)",
         notes=notes,
-        ours=lambda cell: number("ours", ".2f" if cell["metric"] == "ratio" else ".1f")(cell),
+        ours=lambda cell: make_number_format("ours", ".2f" if cell["metric"] == "ratio" else ".1f")(cell),
     )
 
 

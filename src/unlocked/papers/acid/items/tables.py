@@ -16,7 +16,7 @@ from unlocked.gossip import topology
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus
-from unlocked.items.table import Table, mean_deviation, number, tabulate
+from unlocked.items.table import Table, make_number_format, mean_deviation, tabulate
 from unlocked.papers.acid import cluster
 from unlocked.papers.acid.items import methods
 from unlocked.papers.acid.items.methods import (
@@ -70,10 +70,10 @@ def engines(context: Context) -> Table:
     shown = shown.join(tabulate_averaging_shares(frames.runs), on=keys)
     shown["difference"] = shown["variation"].where(shown["engine"] != "virtual")
     cells = {
-        "communications per gradient": number("per_gradient"),
-        **{f"{k} averagings (%)": number(f"share {k}", ".0f", 100) for k in range(3)},
-        "3 or more (%)": number("share 3", ".0f", 100),
-        "difference (%)": number("difference", ".0f", 100),
+        "communications per gradient": make_number_format("per_gradient"),
+        **{f"{k} averagings (%)": make_number_format(f"share {k}", ".0f", 100) for k in range(3)},
+        "3 or more (%)": make_number_format("share 3", ".0f", 100),
+        "difference (%)": make_number_format("difference", ".0f", 100),
         "consensus distance": mean_deviation("distance", ".3g", 1.0, ".2g"),
         "test accuracy (%)": mean_deviation("test_accuracy"),
     }

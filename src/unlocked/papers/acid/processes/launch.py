@@ -2,7 +2,7 @@
 
 Alone, the coordinator starts all workers on this machine. With torchrun or srun, it is rank 0 and starts worker 0. It
 publishes its address, and nothing else, in torch's key-value store, which everyone on the network can read and write.
-The other ranks `follow`: for each run they connect anew, prove that they know the user's key, and load the data.
+The other ranks follow it: for each run they connect anew, prove that they know the user's key, and load the data.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from multiprocessing.process import BaseProcess
 import torch.distributed as dist
 
 from unlocked import plugins
-from unlocked.errors import MachineError, one_line
+from unlocked.errors import MachineError, format_one_line
 from unlocked.gossip.distributed import wire
 from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, START_SECONDS, Channel
 from unlocked.launcher import ProcessRank
 from unlocked.papers.acid.processes.worker import FindRun, serve
 from unlocked.papers.acid.settings import ProcessRun, ProcessRuntime
-from unlocked.settings import inside
+from unlocked.settings import prefixing_errors
 from unlocked.vision.data import Dataset
 
 ADDRESS = "unlocked/coordinator"  # key of rank 0's address in the store
@@ -94,7 +94,7 @@ class Reception:
             self._store = store  # under srun, it lives in this process
         self._size = size
         self.has_met = False  # whether any rank has connected yet
-        with inside("runtime"):
+        with prefixing_errors("runtime"):
             self.listener = socket.create_server((wire.interface_address(interface), 0), backlog=size)
         self.key = wire.shared_key()
         store.set(ADDRESS, "{} {}".format(*self.listener.getsockname()))
@@ -113,7 +113,7 @@ class Reception:
 
 
 @contextlib.contextmanager
-def together(where: ProcessRank, runtime: ProcessRuntime) -> Iterator[None]:
+def leading_ranks(where: ProcessRank, runtime: ProcessRuntime) -> Iterator[None]:
     """Let the other ranks take part in the runs that rank 0 trains in this context, then dismiss them."""
     global _reception
     _reception = reception = Reception(where.size, runtime.interface)
@@ -127,7 +127,7 @@ def together(where: ProcessRank, runtime: ProcessRuntime) -> Iterator[None]:
                     channel.send("dismissed")
 
 
-def follow(where: ProcessRank, find: FindRun) -> None:
+def follow_rank_0(where: ProcessRank, find: FindRun) -> None:
     """Take part in the runs of rank 0 until there are no more. Called by all other ranks."""
     key = wire.shared_key()
     deadline = time.monotonic() + START_SECONDS
@@ -141,7 +141,7 @@ def follow(where: ProcessRank, find: FindRun) -> None:
                     time.sleep(0.1)  # after torchrun has restarted all ranks, the address may be the last rank 0's
                     continue
                 right = f"runtime.interface must connect all machines, and all must have one {KEY} or home"
-                lost = f"rank {where.rank} lost the coordinator at {host} ({one_line(error)})"
+                lost = f"rank {where.rank} lost the coordinator at {host} ({format_one_line(error)})"
                 raise MachineError(f"{lost}; {right}") from None
             deadline = 0.0
             ignore_stops()

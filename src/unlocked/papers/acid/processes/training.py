@@ -25,8 +25,8 @@ from unlocked.papers.acid.processes import launch
 from unlocked.papers.acid.processes.coordinator import Coordinator
 from unlocked.papers.acid.processes.state import Progress, State, Tally
 from unlocked.papers.acid.settings import Gossip, ProcessRun
-from unlocked.papers.base import Measurement, evaluation_points
-from unlocked.settings import inside
+from unlocked.papers.base import Measurement, list_evaluation_points
+from unlocked.settings import prefixing_errors
 from unlocked.vision.data import Dataset
 
 PER_WORKER = ("gradient_seconds", "idle_seconds", "transfer_seconds", "useful_cpu_seconds", "overhead_cpu_seconds")
@@ -41,11 +41,11 @@ class ProcessTraining:
         where = launcher.set_rank_variables()
         if where is not None and where.size != run.workers:
             raise SettingError("workers", run.workers, f"{where.size} processes were started: one per worker is needed")
-        with inside("runtime"):
+        with prefixing_errors("runtime"):
             interface_address(run.runtime.interface)
         self.graph = topology.build(run.graph, run.workers, run.seed) if isinstance(run, Gossip) else None
         self.total = run.total_gradients
-        self.bounds = [0, *evaluation_points(self.total, run.evaluation.points)]
+        self.bounds = [0, *list_evaluation_points(self.total, run.evaluation.points)]
         self.spans = len(self.bounds) - 1
         model = common.build_model(run, data)
         self.start = common.initial_parameters(run, data, model).cpu()

@@ -25,7 +25,7 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked import optim, seeding
 from unlocked._utils.generators import GlobalGenerators
-from unlocked.errors import MachineError, named
+from unlocked.errors import MachineError, format_with_type
 from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.vectors import Vectors
@@ -58,7 +58,7 @@ def serve(channel: Channel, find: FindRun) -> bool:
                     reply = worker.calls[word](*values)
             except Exception as error:
                 traceback.print_exception(error)
-                channel.send("failed", named(error))
+                channel.send("failed", format_with_type(error))
                 break
             channel.send("done", reply, worker.update_tally())
             word, *values = channel.receive()
