@@ -54,7 +54,7 @@ class Target:
         return self.uses_heads or self.uses_next
 
     def compute(self, whole: Tensor | None, own: Tensor | None, of_next: Tensor | None) -> Tensor:
-        """Compute the target from the gradients of three losses: the net's, the block's and the next block's."""
+        """Compute the target from three gradients: `whole` (the net's loss), `own` and `of_next` (local losses)."""
         return self.function(whole, own, of_next) if self.uses_next else self.function(whole, own)
 
 
