@@ -154,6 +154,7 @@ def output(root: Path, *words: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_one_of_each_is_planned_trained_drawn_and_judged(copy: Path) -> None:
     added = ("acid_wheels", "forward_gradient_halves")
     runs = {one["name"]: one["runs"] for one in json.loads(output(copy, "plan", "--json"))["items"]}

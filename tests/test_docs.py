@@ -88,6 +88,7 @@ def plan_call(words, folder):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_commands_of_the_page_and_the_gallery(tmp_path):
     """One dry run for all targets that have the same settings."""
     page = tmp_path / "report.html"

@@ -850,6 +850,6 @@ def test_the_command_prints_table_and_json(capsys: pytest.CaptureFixture[str], t
 
 def test_power_is_estimated_from_shipped_runs(tmp_path, monkeypatch, capsys):
     tabulate = power.tabulate_power  # all claims would take half a minute
-    monkeypatch.setattr(power, "table", lambda known, *rest: tabulate({"B8": known["B8"]}, *rest))
+    monkeypatch.setattr(power, "tabulate_power", lambda known, *rest: tabulate({"B8": known["B8"]}, *rest))
     assert cli.main(["claims", "--scale", "photographs", "--power", "--results", str(tmp_path)]) == 0
     assert "\n|B8|accuracy|3|" in capsys.readouterr().out.replace(" ", "")

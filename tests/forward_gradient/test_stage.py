@@ -44,7 +44,7 @@ def launch(tmp_path):
         process.kill()
 
 
-@pytest.mark.parametrize("stages", [2, 4])
+@pytest.mark.parametrize("stages", [2, pytest.param(4, marks=pytest.mark.long)])
 def test_after_50_steps_the_weights_are_those_of_one_process(stages, launch):
     for states in launch(stages, staged.train_all_methods):
         for name, state in states.items():
@@ -140,6 +140,7 @@ def test_a_stage_runs_ahead_of_one_that_hangs_by_no_more_than_its_queue(launch):
     assert 5 <= done <= 7
 
 
+@pytest.mark.long
 def test_the_example_joins_both_papers(launch):
     first, second = re.findall(r"([\d.]+)%", "".join(launch(4, staged.join_both_papers)))
     assert first == second

@@ -53,7 +53,7 @@ def pairs(results: list[Any]) -> Counter[tuple[int, int]]:
         (3, {"graph": "star", "rate": 2.0, "momentum": False}),
         (4, {"graph": "exponential", "optimizer": "AdamW"}),
         (3, {"graph": "complete", "compression": 4, "far": True}),
-        (8, {"graph": "torus", "strength": 0.5}),
+        pytest.param(8, {"graph": "torus", "strength": 0.5}, marks=pytest.mark.long),
     ],
 )
 def test_all_end_with_one_mean(tmp_path: Path, workers: int, options: dict[str, Any]) -> None:
@@ -418,6 +418,7 @@ def test_refuses_parameters(change: Any, word: str) -> None:
         list_trained(model, SGD(model.parameters(), lr=0.1))
 
 
+@pytest.mark.long
 def test_the_example() -> None:
     """Both all-reduce and gossip learn under torchrun; with gossip the fast worker computes more gradients."""
     command = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--nproc-per-node", "2", str(EXAMPLE)]

@@ -11,7 +11,14 @@ import torch
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("framework", ["lightning", "transformers", "accelerate"])
+@pytest.mark.parametrize(
+    "framework",
+    [
+        pytest.param("lightning", marks=pytest.mark.long),
+        pytest.param("transformers", marks=pytest.mark.long),
+        "accelerate",
+    ],
+)
 def test_two_workers_stop_early_resume_and_end_with_one_model(framework, tmp_path):
     assert importlib.util.find_spec(framework), "install the extra `frameworks`"
     torchrun = [sys.executable, "-m", "torch.distributed.run", "--standalone", "--local-addr", "127.0.0.1"]

@@ -84,7 +84,7 @@ def train(tmp_path_factory):
         yield call
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("paper", "name", "value"), CHOICES)
 def test_it_trains(paper, name, value, train):
     printed = train(build_run(paper, name, value))

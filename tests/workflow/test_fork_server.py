@@ -84,16 +84,8 @@ def wait_for(condition: Callable[[], object]) -> None:
 
 
 @pytest.mark.faults
-@pytest.mark.parametrize(
-    "struck",
-    [
-        pytest.param("job stopped", marks=pytest.mark.long),
-        pytest.param("job killed", marks=pytest.mark.long),
-        "fork killed",
-        pytest.param("warm process killed", marks=pytest.mark.long),
-        pytest.param("call killed", marks=pytest.mark.long),
-    ],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("struck", ["job stopped", "job killed", "fork killed", "warm process killed", "call killed"])
 def test_nothing_is_lost_and_nobody_left(call: psutil.Process, job: Job, run: str, tmp_path: Path, struck: str) -> None:
     """Whichever process is stopped or killed, no progress is lost and no other process is left running.
 

@@ -34,7 +34,7 @@ TINY_CLAIMS = TINY + (
     " forward_gradient.training.evaluation.recalibration_batches=1 forward_gradient.training.measure.batch_size=16"
 )
 USUAL = ("wandb=disabled", "wandb_project=a{b}")  # Snakemake must not read these braces as a wildcard
-AVERAGING = "add_(x, difference, -constants.alpha)", "add_(x, difference, -constants.alpha / 2)"  # old and new code
+AVERAGING = "(x, difference, -constants.alpha)", "(x, difference, -constants.alpha / 2)"  # old and new code
 TARGETS = ("acid_figure_1", "acid_figure_6", "acid_table_4")
 Done = subprocess.CompletedProcess[str]
 Snakemake = Callable[..., Done]
