@@ -18,9 +18,9 @@ from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_map_only
 
+from unlocked._utils.precision import PRODUCTS
 from unlocked.forward_gradient import Method, estimate
-from unlocked.forward_gradient.method import BLOCK_PRECISIONS
-from unlocked.forward_gradient.precision import PRODUCTS
+from unlocked.forward_gradient.method import PRECISIONS
 from unlocked.papers.forward_gradient.network import Net
 from unlocked.planning.resources import has_bfloat16
 from unlocked.vision import auxiliary, blocks
@@ -53,7 +53,7 @@ def compare(model: str, seed: int, options: argparse.Namespace) -> Iterator[dict
     net = Net(body.modules, auxiliaries).to(memory_format=torch.channels_last)
     images = torch.randn(options.batch, 3, 32, 32, generator=torch.Generator().manual_seed(seed))
     batch = images.to(memory_format=torch.channels_last), torch.arange(options.batch) % 10
-    steps = {precision: partial(compute_update, net, *batch, precision) for precision in BLOCK_PRECISIONS}
+    steps = {precision: partial(compute_update, net, *batch, precision) for precision in PRECISIONS}
     times = pages.race(steps, options.turns) if has_bfloat16("cpu") else None
     exact = steps.pop("float32")()
     for precision, step in steps.items():

@@ -11,8 +11,7 @@ from unlocked.settings import Rule, Settings, setting
 SPACES = ("weight", "activity")
 MODES = ("projection", "forward_mode")
 CUTOFFS = ("rounding", "released")
-PRECISIONS = ("float32", "bfloat16")  # of the blocks' layers: as their parameters, or autocast
-BLOCK_PRECISIONS = (*PRECISIONS, "bfloat16_backward")  # also: only the products of backward passes
+PRECISIONS = ("float32", "bfloat16", "bfloat16_backward")  # as the parameters, autocast, or only in backward passes
 
 
 @dataclass(frozen=True)
@@ -98,7 +97,7 @@ class Method(Settings):
 
     def check_precision(self, precision: str) -> None:
         """Raise `SettingError` if the method does not support this precision."""
-        if choose("precision", precision, BLOCK_PRECISIONS) != "float32" and self.mode == "forward_mode":
+        if choose("precision", precision, PRECISIONS) != "float32" and self.mode == "forward_mode":
             raise SettingError("precision", precision, "must be float32 with forward_mode, which is to be exact")
 
     @property

@@ -7,7 +7,7 @@ passed on to the previous block.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 from weakref import WeakSet
@@ -19,9 +19,9 @@ from torch.nn.functional import cross_entropy
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parameter import is_lazy
 
+from unlocked._utils.precision import backward_context
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.checkpoints import never_reentrant
-from unlocked.forward_gradient.precision import Bfloat16Backward
 from unlocked.vision.blocks import ResidualBlock
 from unlocked.vision.pooling import Pool2x2
 from unlocked.vision.predsim import Predsim
@@ -90,7 +90,7 @@ class BlockPass:
         variables = [*places, self.inputs] if needs_input_gradient else places
         if not variables or not self.outputs.requires_grad:
             return [None] * len(places)
-        with Bfloat16Backward() if self.precision == "bfloat16_backward" else nullcontext():
+        with backward_context(self.precision):
             gradients = torch.autograd.grad(self.outputs, variables, cotangent, retain_graph=True, allow_unused=True)
         if needs_input_gradient:
             self.input_gradient = gradients[-1]

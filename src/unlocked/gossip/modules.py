@@ -9,6 +9,7 @@ import torch
 from torch import Tensor, nn
 
 from unlocked import optim
+from unlocked._utils.precision import backward_context
 from unlocked.gossip.workers import Networks, Streams, bind, copy_buffers_
 from unlocked.vision.data import Dataset
 from unlocked.vision.module_state import ATTRIBUTES, copy_module, pack_attributes
@@ -39,7 +40,8 @@ class Modules(Networks):
     def one(self, worker: int, batch: tuple[Tensor, Tensor]) -> tuple[Tensor, Tensor]:
         module = self._modules[worker]
         loss = self.loss(module, batch[0].clone(), batch[1])
-        loss.backward()
+        with backward_context(self.precision):
+            loss.backward()
         for piece, parameter in zip(self.gradient_pieces, module.parameters(), strict=True):
             piece.copy_(torch.zeros(()) if parameter.grad is None else parameter.grad.to_dense())
         module.zero_grad()

@@ -16,6 +16,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from unlocked import optim, seeding
+from unlocked._utils.precision import backward_context
 from unlocked.gossip.stacked import stacked_gradient, to_chain
 from unlocked.vision import evaluate
 from unlocked.vision.data import Dataset
@@ -168,8 +169,8 @@ class Networks(GradientSource):
         vectors: Parameters (n, d) at which `one` and `each` take gradients.
         clip: Largest norm of a gradient; longer ones are scaled down. None means no limit.
         written_out: Whether to compute the gradients of a multilayer perceptron without autograd.
-        precision: `float32` or `bfloat16`, in which the network's layers then run by autocast. All else stays in
-            float32.
+        precision: `bfloat16` runs the network's layers by autocast, and `bfloat16_backward` only the products of
+            their backward pass. All else stays in float32.
     """
 
     def __init__(
@@ -189,8 +190,8 @@ class Networks(GradientSource):
         self.model = copy_module(model).train()
         _Alignment.ensure_(self.model)
         self.stacked_gradient = stacked_gradient(self.model)
-        self.uses_bfloat16 = precision == "bfloat16"
-        self.chain = to_chain(self.model) if written_out and not self.uses_bfloat16 else None
+        self.precision = precision
+        self.chain = to_chain(self.model) if written_out and precision == "float32" else None
         self.gradient = torch.zeros_like(vectors[0])  # the result of `one`
         self.stack = vectors[:0]  # the result of `stacked`
         self.parameters = list(self.model.parameters())
@@ -211,12 +212,15 @@ class Networks(GradientSource):
             loss = self.chain.gradient_of_pieces_(self.worker_parameters[worker], *batch, self.gradient_pieces)
         else:
             loss = self.loss(self.network(worker), *batch)
-            torch._foreach_copy_(self.gradient_pieces, torch.autograd.grad(loss, self.parameters))
+            with backward_context(self.precision):
+                gradients = torch.autograd.grad(loss, self.parameters)
+            torch._foreach_copy_(self.gradient_pieces, gradients)
         return optim.clip_(self.gradient, self.clip), loss.detach()
 
     def loss(self, network: nn.Module, images: Tensor, labels: Tensor) -> Tensor:
         """Return the mean cross-entropy of a batch."""
-        return cross_entropy(forward_in_bfloat16(network, images) if self.uses_bfloat16 else network(images), labels)
+        logits = forward_in_bfloat16(network, images) if self.precision == "bfloat16" else network(images)
+        return cross_entropy(logits, labels)
 
     def network(self, worker: int) -> nn.Module:
         """Return the network with a worker's parameters and BatchNorm statistics."""

@@ -91,7 +91,8 @@ class NetworkRuntime(Runtime):
 
     precision: str = setting(
         "float32",
-        "precision of the network's layers in training; bfloat16: autocast, needs hardware support (CPU or GPU)",
+        "precision of the network's layers in training; bfloat16: autocast; bfloat16_backward: only the convolutions "
+        "and matrix products of backward passes, which stays closer to float32; both need hardware support",
         names=PRECISIONS,
     )
     _: KW_ONLY

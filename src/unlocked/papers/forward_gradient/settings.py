@@ -12,7 +12,7 @@ from typing import ClassVar
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, targets
 from unlocked.forward_gradient.guesses import DISTRIBUTIONS
-from unlocked.forward_gradient.method import BLOCK_PRECISIONS, CUTOFFS, MODES, SPACES, Method
+from unlocked.forward_gradient.method import CUTOFFS, MODES, SPACES, Method
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (
     MOST,
@@ -117,12 +117,6 @@ class Measure(Settings):
 class BlockRuntime(NetworkRuntime):
     """How the blocks are executed."""
 
-    precision: str = setting(
-        "float32",
-        "precision of the blocks in training; bfloat16: autocast; bfloat16_backward: only the convolutions and matrix "
-        "products of backward passes, which keeps the update closer to float32; both need hardware support",
-        names=BLOCK_PRECISIONS,
-    )
     channels_last: bool = setting(True, "use torch's faster memory layout channels_last, unless the run has a plugin")
     compile: bool = setting(False, "compile the blocks with torch.compile; on a CPU it is slower, and needs force")
     _: KW_ONLY

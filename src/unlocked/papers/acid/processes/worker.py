@@ -25,6 +25,7 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked import optim, seeding
 from unlocked._utils.generators import GlobalGenerators
+from unlocked._utils.precision import backward_context
 from unlocked.errors import MachineError, format_with_type
 from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging
@@ -272,7 +273,8 @@ class AllReduceWorker(Worker):
         value = float(loss.detach())
         if self.delay:
             time.sleep(self.delay)
-        loss.backward()
+        with backward_context(self.networks.precision):
+            loss.backward()
         return optim.clip_(self._gradient, self.run.optim.clip), value
 
     def close(self) -> None:

@@ -1,10 +1,11 @@
 """Runs the convolutions and matrix products of a backward pass in bfloat16, after a forward pass in float32.
 
-Most of the error of autocast arises in the forward pass, while most of an estimate's work is in its backward passes.
+Most of the error of autocast arises in the forward pass, while most of a step's work is in its backward passes.
 """
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import torch
@@ -24,3 +25,8 @@ class Bfloat16Backward(TorchDispatchMode):
             return function(*arguments, **named or {})
         outputs = function(*tree_map_only(Tensor, Tensor.bfloat16, arguments))
         return tree_map_only(Tensor, Tensor.float, outputs)
+
+
+def backward_context(precision: str) -> AbstractContextManager[Any]:
+    """Return the context in which a backward pass runs at this precision."""
+    return Bfloat16Backward() if precision == "bfloat16_backward" else nullcontext()
