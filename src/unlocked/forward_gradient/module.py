@@ -79,7 +79,7 @@ class ForwardGradient(nn.Module):
 
     noise: guesses.Draw | None = None  # see `estimate`
     relay = Relay()
-    _ddp_checked_at: int | None = None  # `count_wrappers()` when no DistributedDataParallel was found around this net
+    _ddp_checked_at: int | None = None  # `count_ddp_wrappers()` when no such wrapper was found around this net
 
     def __init__(
         self,

@@ -197,9 +197,9 @@ def train(
     engine: Any = pkgutil.resolve_name(runs[0].launcher or "")
     if where.rank:
         by_id = {run.id: run for run in runs}
-        engine.follow(where, lambda name: (by_id[name], load_data(data_key(by_id[name]))))
+        engine.follow_rank_0(where, lambda name: (by_id[name], load_data(data_key(by_id[name]))))
         return []
-    with engine.together(where, runs[0].runtime):
+    with engine.leading_ranks(where, runs[0].runtime):
         return train_here(runs, results, items or {}, deadline)
 
 
