@@ -21,6 +21,7 @@ from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import integrity, record
 from unlocked.training import runner
 from unlocked.vision import auxiliary, blocks
+from unlocked.workflow import check
 
 LOCAL = {"model.name": "resnet18_8", "target": "global", "guess": "local", "auxiliary": "cnn", "space": "activity"}
 TINY = {"paper": "forward_gradient", "data.name": "digits", "data.train_limit": 96, "data.test_limit": 16}
@@ -165,6 +166,22 @@ def test_the_half_epoch_of_the_readmes_check_agrees():
         curve_check.pair_points(shipped.history.query("step <= 195"), shipped.run)
     )
     assert curve_check.state_verdict(distances) == "agrees with the published curves in its first 195 steps"
+
+
+@pytest.mark.parametrize(
+    ("config", "is_local", "has_units", "precision"),
+    [
+        ({}, True, True, "bfloat16_backward"),
+        ({}, True, False, None),
+        ({}, False, True, None),
+        ({"device": "cuda"}, True, True, None),
+        ({"cells": "forward_gradient_figure_3"}, True, True, None),
+        ({"precision": "float32"}, True, True, "float32"),
+    ],
+)
+def test_only_the_default_check_takes_bfloat16_by_itself(config, is_local, has_units, precision, monkeypatch):
+    monkeypatch.setattr(check, "has_bfloat16", lambda device: has_units)
+    assert check.complete_check(config, is_local).get("precision") == precision
 
 
 @pytest.mark.slow

@@ -32,7 +32,7 @@ with errors_as_one_line():
     from unlocked.planning.shipped_files import OWN
     from unlocked.planning.resources import estimate_job
     from unlocked.store.catalogue import Catalogue
-    from unlocked.workflow.check import CHECK
+    from unlocked.workflow.check import complete_check
     from unlocked.workflow.choice import (
         GROUPS,
         can_use_threads,
@@ -88,7 +88,7 @@ def read_check_setup():
     """Return the setup of the target `check`, which has its own scale, and defaults for what it trains."""
     with errors_as_one_line():
         choose("scale", config.get("scale", "paper"), ["paper"])
-        return read_setup({**CHECK, **config, "scale": "paper"})
+        return read_setup(complete_check(config, is_local=not is_on_cluster()))
 
 
 def get_setup():

@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from unlocked.errors import SettingError
 from unlocked.papers.forward_gradient import plotted
 from unlocked.planning.plan import Plan
+from unlocked.planning.resources import has_bfloat16
 from unlocked.planning.selection import Selected
 from unlocked.settings import flatten
 
 CHECK = {"cells": "forward_gradient_figure_4 auxiliary=cnn seed=0", "until": 0.5, "again": True}  # default settings
+FAST = "bfloat16_backward"  # gives the verdicts of float32 on three seeds of the default check
+
+
+def complete_check(config: Mapping[str, Any], is_local: bool) -> dict[str, Any]:
+    """Add the defaults of `check` to a call's settings. The default check is faster on a processor with bfloat16."""
+    is_default = config.get("device", "cpu") == "cpu" and config.keys().isdisjoint(["cells", "set", "compile"])
+    precision = {"precision": FAST} if is_default and is_local and has_bfloat16("cpu") else {}
+    return {**CHECK, **precision, **config, "scale": "paper"}
 
 
 def refuse_unplotted(plan: Plan, cells: Sequence[Selected]) -> None:

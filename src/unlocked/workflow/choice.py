@@ -24,7 +24,7 @@ from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
 from unlocked.store.checkpoints import explain_unused
 from unlocked.store.migrations import read_summary
 from unlocked.vision import data
-from unlocked.workflow.check import refuse_unplotted
+from unlocked.workflow.check import FAST, refuse_unplotted
 from unlocked.workflow.setup import Setup
 
 GROUPS = ("papers", *PAPERS, CLAIMS)
@@ -79,6 +79,8 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
     wanted = _list_wanted(setup, scope, cells)
     waiting = _sort_runs(setup, _drop_done(setup, scope, wanted))
     notes = note_unmatched(settings.cells, selected) + _note_results(setup, wanted, waiting)
+    if "check" in targets and plan.runtime.get("precision") == FAST:
+        notes.append(f"the check runs with precision={FAST}; precision=float32 takes a quarter longer")
     if settings.hours:
         waiting = _drop_without_data(plan, waiting, notes)
     runs, duration = _fit_budget({name: catalogue.estimate_seconds(name) for name in waiting}, settings.hours, at_once)
