@@ -7,6 +7,7 @@ import copy
 import functools
 import gzip
 import json
+import os
 import shutil
 import tempfile
 import threading
@@ -23,10 +24,12 @@ from matplotlib.figure import Figure as Canvas
 
 from unlocked.analysis import claims
 from unlocked.items import output
+from unlocked.items.context import Context
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
+from unlocked.planning.item import Item
 from unlocked.planning.plan import Plan
-from unlocked.report.build import load_context
+from unlocked.report.build import gather_context
 from unlocked.report.sources import Sources
 from unlocked.store import integrity, record
 from unlocked.tracking import logger
@@ -40,6 +43,11 @@ BUILT = (
     "forward_gradient_auxiliary_width",
     "claims_effects",
 )
+
+
+def load_context(item: Item, plan: Plan, results: Path) -> Context:
+    """Load an item's recorded or shipped runs and return the context for its function."""
+    return gather_context(item, Sources(plan, results, Path(os.devnull)))
 
 
 def fake_record(run: Run, results: Path, metrics: list[str]) -> None:

@@ -16,6 +16,7 @@ import pandas as pd
 import pytest
 import scipy.stats
 
+from fakes import load_context
 from unlocked import cli
 from unlocked.analysis import claims, inference, power, statistics, verdict_items
 from unlocked.analysis.claims import INCONCLUSIVE, NO_DIFFERENCE, NOT_RUN, NOT_SUPPORTED, PIPELINE_CHECK, SUPPORTED
@@ -30,7 +31,7 @@ from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.planning.plan import Claim, Plan
 from unlocked.planning.schema import UNITS, ClaimConfig, Part
-from unlocked.report.build import build, load_context
+from unlocked.report.build import build
 from unlocked.settings import flatten
 from unlocked.store.record import HISTORY
 

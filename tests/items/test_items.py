@@ -17,6 +17,7 @@ import pytest
 from matplotlib import image
 from PIL import Image
 
+from fakes import load_context
 from unlocked.errors import DataError
 from unlocked.gossip import topology
 from unlocked.items import output
@@ -28,7 +29,7 @@ from unlocked.items.table import Table
 from unlocked.papers.acid.items.methods import name_method
 from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
-from unlocked.report.build import build, load_context
+from unlocked.report.build import build
 from unlocked.report.sources import Sources
 from unlocked.tracking import reports
 from unlocked.training import runner

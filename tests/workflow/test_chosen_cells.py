@@ -10,6 +10,7 @@ from dataclasses import replace
 import pandas as pd
 import pytest
 
+from fakes import load_context
 from flow import finish, snakemake
 from scales import read_plan
 from unlocked import cli
@@ -263,7 +264,7 @@ def test_seeds_on_different_copies_are_not_averaged(plan, results, pretend):
 
 def test_figures_are_drawn_from_any_one_curve(plan, results):
     for item in (item for item in plan.items.values() if item.curves and item.config.label):
-        whole = build.load_context(item, plan, results).frames
+        whole = load_context(item, plan, results).frames
         for curve in (curve for curve in item.curves if curve.runs):
             context = build.make_context(item.showing(curve.runs), plan, whole.where(whole.runs.index.isin(curve.runs)))
             axes = pkgutil.resolve_name(item.config.build)(context).canvas.axes
@@ -288,13 +289,13 @@ def test_tables_are_drawn_without_any_run(results):
     results.mkdir()
     for item in read_plan("paper").items.values():
         if item.cells and item.runs and item.config.kind == "table":
-            table = build.draw_item(item, build.load_context(item, read_plan("paper"), results))
+            table = build.draw_item(item, load_context(item, read_plan("paper"), results))
             assert re.fullmatch(r"not run|epoch \S+ of \d+", table.rows[0][1]), item.name
 
 
 def test_agreement_counts_shared_runs_once(results):
     item = read_plan("reduced").item("forward_gradient_agreement")
-    cells = measure_agreement(build.load_context(item, read_plan("reduced"), results))
+    cells = measure_agreement(load_context(item, read_plan("reduced"), results))
     trained = [cell.runs for cell in item.cells if cell.runs]
     assert cells["counted"].sum() == len({*trained}) < len(trained)
     assert not cells["orderings"][~cells["counted"]].any()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import io
-import os
 import pkgutil
 from dataclasses import replace
 from pathlib import Path
@@ -23,11 +22,6 @@ from unlocked.report.pending import MissingRuns, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.settings import flatten
 from unlocked.store.catalogue import can_draw
-
-
-def load_context(item: Item, plan: Plan, results: Path) -> Context:
-    """Load an item's recorded or shipped runs and return the context for its function."""
-    return gather_context(item, Sources(plan, results, Path(os.devnull)))
 
 
 def gather_context(item: Item, sources: Sources) -> Context:
