@@ -29,7 +29,7 @@ def describe_training(group: str, runs: Sequence[Run]) -> str:
         if _list_data_names(runs) <= {name for paper in papers for name in paper.data}
         else f" in place of {whose} data"
     )
-    nets = dict.fromkeys(networks.describe_network(net.name, net.width) for run in runs if (net := run.network))
+    nets = dict.fromkeys(describe_network(net.name, net.width) for run in runs if (net := run.network))
     shown = f": {'; '.join(nets)}" if len(nets) <= NETS else ""
     return f"On {describe_data(runs)}{instead}{shown}."
 
@@ -69,6 +69,12 @@ def _trains_as_the_paper(scale: Scale, paper: str) -> bool:
 
 def _list_data_names(runs: Iterable[Run]) -> set[str]:
     return {data.name for run in runs if (data := run.data_set)}
+
+
+def describe_network(name: str, width: float) -> str:
+    """Return a network's title with its width, e.g. `ResNet-18, 1/8 of the width`."""
+    factor = f"{format_fraction(width)} of" if width < 1 else f"{width:g} ×"
+    return networks.NETWORKS[name].title + (f", {factor} the width" if width != 1 else "")
 
 
 def describe_data(runs: Iterable[Run]) -> str:

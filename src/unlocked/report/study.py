@@ -25,9 +25,8 @@ from unlocked.items.copies import note_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
-from unlocked.planning.captions import describe_data
+from unlocked.planning.captions import describe_data, describe_network
 from unlocked.planning.study import Arm, Study
-from unlocked.vision import networks
 
 TITLES = {
     "optim.lr": "learning rate",
@@ -183,7 +182,7 @@ class Results:
                 "scale": runs[0].scale,
                 "data": describe_data(runs),
                 "networks": " or ".join(
-                    dict.fromkeys(networks.describe_network(run["model.name"], run["model.width"]) for run in runs)
+                    dict.fromkeys(describe_network(run["model.name"], run["model.width"]) for run in runs)
                 ),
                 "epochs": list_values("optim.epochs"),
                 "batches": list_values("optim.batch_size"),

@@ -126,10 +126,8 @@ class Checkpoint:
         recorder.rows = state["rows"]
         recorder.resumed = state["resumed"] + 1
         recorder.started -= state["seconds"]
-        say(
-            f"{recorder.folder.name} continues from its checkpoint, after {human_time(recorder.seconds)} of training, "
-            f"in part {span + 1} of {self.training.spans}"
-        )
+        progress = checkpoints.describe_progress(recorder.run, recorder.saved["counts"]["gradients"])
+        say(f"{recorder.folder.name} continues from its checkpoint ({progress}, after {human_time(recorder.seconds)})")
         return span, done
 
     def save_if_due(self, span: int, done: int) -> None:

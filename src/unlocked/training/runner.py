@@ -11,6 +11,7 @@ import functools
 import itertools
 import math
 import pkgutil
+import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -140,7 +141,7 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         if (older := resolve_record_folder(folder)) != folder:
             say(f"{run.id} is trained again: today's code gives other results than 0.1.0, which wrote {older}")
         record.set_damaged_aside(folder)
-        if (seconds := run.estimate().seconds) > 60:
+        if sys.stdout.isatty() and (seconds := run.estimate().seconds) > 60:  # the workflow has a better estimate
             print(f"{run.id} takes about {human_time(seconds)}", flush=True)
         prepare_torch(run)
         allocator.release_freed_memory()

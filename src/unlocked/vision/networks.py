@@ -165,14 +165,6 @@ def cost(
     return Cost(linear + kernels, linear + macs, activations)
 
 
-def describe_network(name: str, width: float = 1.0) -> str:
-    """Return a network's title with its width, for captions, e.g. `ResNet-18, 1/8 of the width`."""
-    from unlocked._utils.units import format_fraction  # needs the workflow's packages, which the methods do not
-
-    factor = f"{format_fraction(width)} of" if width < 1 else f"{width:g} ×"
-    return NETWORKS[name].title + (f", {factor} the width" if width != 1 else "")
-
-
 def check_width(name: str, width: float) -> None:
     """Raise `SettingError` if a layer of the network would have no channels at this width."""
     scale_channels(NETWORKS[choose("model", name, NETWORKS)].thinnest, width)

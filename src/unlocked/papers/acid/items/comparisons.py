@@ -30,7 +30,7 @@ from unlocked.papers.acid.items.methods import (
     look_up_reference,
     name_method,
 )
-from unlocked.vision import networks
+from unlocked.planning.captions import describe_network
 
 POINTS = 16  # percentage points of accuracy below the best value that are shown
 NO_RATE = -0.07  # height of marks for learning rates at which all runs diverged: below the axis
@@ -87,7 +87,7 @@ def group_by_regime(frames: Frames) -> dict[str, Frames]:
     for (name, width, workers, partition, clip), runs in frames.runs.groupby(REGIME, dropna=False, sort=False):
         data = f", {PARTITION_NAMES[partition]}" if partition != "iid" else ""
         clipped = "" if pd.isna(clip) else ", clipped"
-        title = f"{networks.describe_network(name, width)}{clipped}, n = {workers}{data}"
+        title = f"{describe_network(name, width)}{clipped}, n = {workers}{data}"
         groups[title] = frames.where(frames.runs.index.isin(runs.index))
     return groups
 
