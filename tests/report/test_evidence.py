@@ -105,7 +105,7 @@ def test_an_unfinished_run_is_shown_with_its_restarts_and_not_judged(training):
     legs = [{"steps": [step, step + 39], "from_small_state": step > 390} for step in (0, 390, 585, 7800)]
     summary = record.summary | {
         "status": "unfinished",
-        "counts": {"gradients": 40 * 390},
+        "counts": {"gradients": 40 * 390 + 200},
         "provenance": record.summary["provenance"] | {"legs": legs},
     }
     history = record.history.query("epoch <= 40").assign(value=0.785)

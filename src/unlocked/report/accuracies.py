@@ -12,7 +12,7 @@ from unlocked.papers.forward_gradient.items.names import name_method
 from unlocked.planning.plan import Item
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.report.sources import Sources
-from unlocked.store.checkpoints import count_gradients
+from unlocked.store.checkpoints import count_gradients, describe_progress
 from unlocked.store.record import Record
 from unlocked.vision.data import DATASETS
 
@@ -32,6 +32,11 @@ class Training:
         """The last test accuracy; NaN if the run has diverged or was not tested yet."""
         tests = self.record.series("test_accuracy")["value"]
         return math.nan if self.record.diverged or tests.empty else 100 * float(tests.iloc[-1])
+
+    @property
+    def last_test(self) -> str:
+        """When that accuracy was measured, e.g. `epoch 12 of 100`. An unfinished run may have come further."""
+        return describe_progress(self.record.run, self.record.series("test_accuracy")["step"].max())
 
     @property
     def copies(self) -> str:
