@@ -126,7 +126,7 @@ class Checkpoint:
         recorder.rows = state["rows"]
         recorder.resumed = state["resumed"] + 1
         recorder.started -= state["seconds"]
-        progress = checkpoints.describe_progress(recorder.run, recorder.saved["counts"]["gradients"])
+        progress = recorder.describe_saved()
         say(f"{recorder.folder.name} continues from its checkpoint ({progress}, after {human_time(recorder.seconds)})")
         return span, done
 

@@ -180,10 +180,13 @@ class Recorder:
             },
         }
 
+    def describe_saved(self) -> str:
+        """Return how far the latest checkpoint has come, e.g. `epoch 12 of 100`."""
+        return describe_progress(self.run, self.saved["counts"]["gradients"] if self.saved else 0)
+
     def pause(self) -> None:
         """Say how far the latest checkpoint has come, and close the W&B run."""
-        progress = describe_progress(self.run, self.saved["counts"]["gradients"] if self.saved else 0)
-        print(f"{self.folder.name} is paused: {progress}", flush=True)
+        print(f"{self.folder.name} is paused: {self.describe_saved()}", flush=True)
         self.close(0, {"status": UNFINISHED})
 
     def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
