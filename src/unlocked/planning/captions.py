@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from unlocked._utils.units import format_fraction, join_words
+from unlocked.items.networks import describe_network
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Data, Run
 from unlocked.planning.config import Scale, load_scale
@@ -69,12 +70,6 @@ def _trains_as_the_paper(scale: Scale, paper: str) -> bool:
 
 def _list_data_names(runs: Iterable[Run]) -> set[str]:
     return {data.name for run in runs if (data := run.data_set)}
-
-
-def describe_network(name: str, width: float) -> str:
-    """Return a network's title with its width, e.g. `ResNet-18, 1/8 of the width`."""
-    factor = f"{format_fraction(width)} of" if width < 1 else f"{width:g} ×"
-    return networks.NETWORKS[name].title + (f", {factor} the width" if width != 1 else "")
 
 
 def describe_data(runs: Iterable[Run]) -> str:

@@ -23,9 +23,10 @@ from unlocked.items import latex, output, style
 from unlocked.items.context import note_of_copies
 from unlocked.items.copies import note_copies
 from unlocked.items.frames import Frames
+from unlocked.items.networks import describe_network
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
-from unlocked.planning.captions import describe_data, describe_network
+from unlocked.planning.captions import describe_data
 from unlocked.planning.study import Arm, Study
 
 TITLES = {

@@ -18,6 +18,7 @@ from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus, mean_over_training
+from unlocked.items.networks import describe_network
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.papers.acid.items.methods import (
     COLORS,
@@ -30,7 +31,6 @@ from unlocked.papers.acid.items.methods import (
     look_up_reference,
     name_method,
 )
-from unlocked.planning.captions import describe_network
 
 POINTS = 16  # percentage points of accuracy below the best value that are shown
 NO_RATE = -0.07  # height of marks for learning rates at which all runs diverged: below the axis
