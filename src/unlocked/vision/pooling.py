@@ -1,4 +1,4 @@
-"""The auxiliary nets' pooling for tiny feature maps, on which torch's adaptive one is up to 20 times slower on CPUs."""
+"""The auxiliary nets' pooling for small maps, on which torch's adaptive one is up to 20 times slower on CPUs."""
 
 from __future__ import annotations
 
@@ -14,11 +14,13 @@ class Pool2x2(nn.AdaptiveAvgPool2d):
 
     def forward(self, input: Tensor) -> Tensor:
         height, width = input.shape[-2:]
-        if height != width or width not in (1, 2, 4, 8):  # only a division by a power of two is exact
+        if height != width or width not in (1, 2, 4, 8, 16, 32):  # only a division by a power of two is exact
             return super().forward(input)
         if width == 1:
             return input.expand(-1, -1, 2, 2).contiguous()  # a copy, which the next layer may change in place
-        return functional.avg_pool2d(input, width // 2)
+        pooled = functional.avg_pool2d(input, width // 2)
+        # This view gives the small gradient the layout of the maps. Otherwise torch transposes the large one twice.
+        return pooled.as_strided(pooled.shape, pooled.stride())
 
 
 def speed_up_pooling_(net: nn.Module) -> None:

@@ -100,7 +100,7 @@ def test_compiling_is_refused_where_it_cannot_help(more):
 
 
 @pytest.mark.parametrize("channels", [4, 12, 64])
-@pytest.mark.parametrize("sides", [(1, 1), (2, 2), (4, 4), (8, 8), (3, 3), (6, 6), (2, 4)])
+@pytest.mark.parametrize("sides", [(1, 1), (2, 2), (4, 4), (8, 8), (16, 16), (32, 32), (3, 3), (6, 6), (2, 4)])
 def test_the_faster_pooling_keeps_every_bit(channels, sides):
     """Stored runs were trained with torch's."""
     head = auxiliary.classifier(channels, 10, pixels=2)
