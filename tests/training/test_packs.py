@@ -200,7 +200,9 @@ def test_the_more_precise_weights_stay(order, pack, finished, results):
 def test_a_record_of_todays_code_replaces_a_stale_one_and_not_the_reverse(pack, folder, results, tmp_path, monkeypatch):
     old = pack(results, "old.zip")
     monkeypatch.setattr(revision, "CHANGES", [{}])
-    train(tmp_path / "new")
+    new = record.load(train(tmp_path / "new"))
+    durations = record.load(folder).summary["durations"]  # so that the code alone tells the two apart
+    record.write_summary(new.folder, new.summary | {"durations": durations})
     for path in (pack(tmp_path / "new"), old):
         travel.restore_runs(path, results)
         assert integrity.is_valid(folder, make_run())

@@ -167,7 +167,7 @@ def _extend_table(sources: Sources, path: Path) -> None:
     if len(packs) <= (0 if shipped_files.is_shipped(sources.figures, plan.scale) else 1):
         archive.pack(ordered, path.with_suffix(".zip"))
     elif new := [
-        record for record in ordered if not _is_same(record, before.get(record.run_id))
+        record for record in ordered if record.run_id not in before or not record.is_same(before[record.run_id])
     ]:  # git would keep every version
         number = int(packs[-1].stem.partition("-")[2] or 1) + 1
         archive.pack(new, path.with_name(f"{path.stem}-{number:03}.zip"))
@@ -186,12 +186,6 @@ def _read_earlier(tables: list[Path], plan: Plan) -> pd.DataFrame | None:
     rows = rows[(rows["status"] != UNFINISHED) | ~rows.index.isin(rows.index[rows["status"] != UNFINISHED])]
     rows = rows[~rows.index.duplicated(keep="last")]
     return rows if plan.overrides else rows.assign(items=[" ".join(plan.items_of(name)) for name in rows.index])
-
-
-def _is_same(record: Record, other: Record | None) -> bool:
-    return other is not None and all(
-        record.summary[key] == other.summary[key] for key in ("status", "metrics", "durations")
-    )
 
 
 def restore(sources: Sources, path: Path = SHIPPED) -> str:

@@ -256,8 +256,7 @@ def _restore_record(version: Version) -> str:
     record.set_damaged_aside(result.folder)
     if record.is_record(result.folder):
         here = _read_finished(result.folder)
-        is_same = all(here.record.summary[key] == result.summary[key] for key in ("metrics", "durations"))
-        if is_same or not _is_current(result) or integrity.is_valid(result.folder, result.run):
+        if result.is_same(here.record) or not _is_current(result) or integrity.is_valid(result.folder, result.run):
             return _restore_weights(version, here)
     checkpoints.keep_others_apart(result.folder, result.run, result.summary)
     (record.partial_folder(result.folder) / WEIGHTS).unlink(missing_ok=True)
