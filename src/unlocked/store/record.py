@@ -92,11 +92,15 @@ class Record:
         unit = ("epoch" if self.run.get("optim.epochs") else "step") + ("s" if len(places) > 1 else "")
         return f"went on from a small state (half precision, no momentum) at {unit} {join_words(places)}"
 
+    @property
+    def origin(self) -> tuple[str, str]:
+        """The code and the images behind the record."""
+        return integrity.name_origin(self.summary, self.run)
+
     def is_same(self, other: Record) -> bool:
         """Return whether both are records of one training: with the same code, images, outcome and duration."""
-        ours, theirs = (integrity.name_origin(result.summary, result.run) for result in (self, other))
         keys = ("status", "metrics", "durations")
-        return ours == theirs and all(self.summary[key] == other.summary[key] for key in keys)
+        return self.origin == other.origin and all(self.summary[key] == other.summary[key] for key in keys)
 
     def series(self, metric: str, index: int = -1) -> pd.DataFrame:
         """Return the values of one metric over time, as rows of the history."""

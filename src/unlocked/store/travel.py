@@ -55,9 +55,8 @@ class Version:
 
     def covers(self, other: Version) -> bool:
         """Return whether this version can replace `other` without a loss."""
-        ours, theirs = (integrity.name_origin(result.record.summary, result.record.run) for result in (self, other))
         has_results = other.record.unfinished or self.record.summary["metrics"] == other.record.summary["metrics"]
-        return ours == theirs and bool(has_results) and self.rank >= other.rank
+        return self.record.origin == other.record.origin and bool(has_results) and self.rank >= other.rank
 
 
 def _is_current(result: Record) -> bool:
