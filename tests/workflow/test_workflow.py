@@ -215,6 +215,20 @@ def test_records_are_taken_as_they_are(built: Path, snakemake: Snakemake) -> Non
     assert waiting(snakemake("acid_figure_1", "-n", settings=("results=copied", "wandb=disabled"))) == {"acid_figure_1"}
 
 
+def test_restored_runs_get_no_jobs_when_another_needs_their_data(built, snakemake, tmp_path):
+    shutil.copytree(built / "results" / "quick", tmp_path / "quick")
+    missing, restored, *_ = tmp_path.glob("quick/acid/*ring*/summary.json")
+    shutil.rmtree(missing.parent)
+
+    def list_trained(*words):
+        done = snakemake("--dry-run", *TARGETS, *words, settings=(*USUAL, f"results={tmp_path}"))
+        assert "data" in waiting(done)
+        return set(re.findall(r"run=(\S+)", done.stdout))
+
+    assert list_trained() == {missing.parent.name}
+    assert list_trained("--forcerun", str(restored)) == {missing.parent.name, restored.parent.name}
+
+
 @pytest.mark.long
 def test_a_published_value_redraws_its_table(built: Path, snakemake: Snakemake) -> None:
     """Adding a published value causes only its table to be made again; without a source it gives a one-line error."""

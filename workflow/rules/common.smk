@@ -147,8 +147,12 @@ def get_run(wildcards):
 
 
 def list_data(wildcards):
-    data = get_run(wildcards).data_set
-    return [str(RESULTS / "data" / f"{data.name}.json")] if data else []
+    """Return the file of a run's data set. A restored run has none, or the making of it would start the run's job."""
+    if not (data := get_run(wildcards).data_set):
+        return []
+    path = RESULTS / "data" / f"{data.name}.json"
+    is_done = wildcards.run in SETUP.catalogue.recorded and not (wildcards.get("started") or is_forced(wildcards))
+    return [] if is_done and not path.exists() else [str(path)]
 
 
 @cache
@@ -199,6 +203,10 @@ def list_forced():
     return [Path(name).parent.name for name in names]
 
 
+def is_forced(wildcards):
+    return not wildcards.get("started") and bool({"*", wildcards.run}.intersection(list_forced()))
+
+
 def format_training(wildcards, output):
     """Return a training's command. As it takes `output`, Snakemake does not train again when the command changes."""
     setup = get_job_setup(wildcards)
@@ -208,7 +216,7 @@ def format_training(wildcards, output):
         words.append(f"--runtime threads={threads}")
     if setup.settings.hours and wildcards.get("started"):
         words.append(f"--deadline {float(wildcards.started) + 3600 * setup.settings.hours}")
-    if not wildcards.get("started") and {"*", run.id}.intersection(list_forced()):
+    if is_forced(wildcards):
         words.append("--again")
     if threads or run.runtime.threads > 1 or run.runtime.device != "cpu":  # a fork can have neither threads nor a GPU
         words.append("--alone")
