@@ -1,6 +1,6 @@
 repos:
   - repo: https://github.com/astral-sh/ruff-pre-commit
-    rev: v0.17.6
+    rev: v0.17.8
     hooks:
       - id: ruff
         args: [--fix]
@@ -9,3 +9,4 @@ repos:
     rev: v2.1.0
     hooks:
       - id: snakefmt
+        additional_dependencies: ["black<26.12"]

@@ -2,7 +2,7 @@
 #   docker run --rm -v "$PWD/out:/out" unlocked acid_figure_1 --config results=/out/results figures=/out/figures
 #   docker run --rm unlocked test
 # Arguments after the image's name are passed to reproduce.py. To use an NVIDIA GPU, add --gpus all and device=cuda.
-FROM python:3.12-slim
+FROM python:3.15-slim
 RUN apt-get update \
     && apt-get install -y --no-install-recommends git \
     && rm -rf /var/lib/apt/lists/*

@@ -12,7 +12,7 @@ Another workflow can import this one as a `module`, with these settings as its `
 
 from snakemake.utils import min_version
 
-min_version("9.17")  # the first version in which a priority can be a function
+min_version("9.27")
 
 
 configfile: f"{workflow.current_basedir}/configs/config.yaml"

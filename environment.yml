@@ -4,7 +4,7 @@ name: unlocked
 channels:
   - conda-forge
 dependencies:
-  - python=3.11
+  - python=3.15
   - pip
   - pip:
       - accelerate==1.16.0
@@ -12,53 +12,50 @@ dependencies:
       - aiohttp==3.14.5
       - aiosignal==1.4.0
       - annotated-doc==0.0.7
-      - annotated-types==0.8.0
-      - anyio==4.16.0
+      - annotated-types==0.9.0
+      - anyio==4.17.0
       - argparse-dataclass==2.0.0
-      - ast_serialize==0.13.1
-      - attrs==26.1.0
+      - ast-serialize==0.13.1
+      - attrs==26.2.0
       - black==26.10.1
-      - certifi==2026.10.18
+      - certifi==2026.10.19.post1
       - cfgv==3.5.0
-      - charset-normalizer==3.5.2
+      - charset-normalizer==3.5.3
       - click==8.5.1
-      - cloudpickle==3.1.2
+      - cloudpickle==3.1.3
       - "colorama==0.4.6 ; sys_platform == 'win32'"
       - conda-inject==1.3.2
-      - configargparse==1.9.0
+      - configargparse==1.10.2
       - connection-pool==0.0.3
-      - "contourpy==1.3.3 ; python_full_version < '3.12'"
-      - "contourpy==1.4.0 ; python_full_version >= '3.12'"
-      - "cuda-bindings==13.5.0 ; python_full_version < '3.15' and sys_platform == 'linux'"
-      - "cuda-pathfinder==1.9.0 ; python_full_version < '3.15' and sys_platform == 'linux'"
-      - "cuda-toolkit==13.0.3.0 ; sys_platform == 'linux'"
-      - cwevals==0.0.1b1
+      - contourpy==1.4.0
+      - "cuda-toolkit==13.2.2 ; sys_platform == 'linux'"
+      - cwevals==0.0.1b3
       - cycler==0.12.1
-      - distlib==0.4.4
+      - distlib==0.4.5
       - distro==1.9.0
       - docutils==0.22.4
       - dpath==2.2.0
       - execnet==2.1.2
-      - fastjsonschema==2.22.3
-      - filelock==4.2.11
-      - fonttools==4.68.0
+      - fastjsonschema==2.23.0
+      - filelock==4.7.0
+      - fonttools==4.69.1
       - frozenlist==1.8.0
       - fsspec==2026.9.0
       - gitdb==4.0.12
-      - gitpython==3.2.1
-      - googleapis-common-protos==1.76.0
+      - gitpython==3.3.3
       - "greenlet==3.5.6 ; platform_machine == 'AMD64' or platform_machine == 'WIN32' or platform_machine == 'aarch64' or platform_machine == 'amd64' or platform_machine == 'ppc64le' or platform_machine == 'win32' or platform_machine == 'x86_64'"
       - h11==0.16.0
-      - hf-xet==1.8.2
+      - "hf-xet==1.9.0 ; platform_machine == 'AMD64' or platform_machine == 'ARM64' or platform_machine == 'aarch64' or platform_machine == 'amd64' or platform_machine == 'arm64' or platform_machine == 'x86_64'"
       - httpcore==1.0.9
-      - httpcore2==2.18.4
-      - httpx==0.28.1
-      - httpx2==2.18.4
-      - huggingface-hub==2.8.0
-      - humanfriendly==10.0
-      - hypothesis==6.170.15
+      - "httpcore2==2.18.5 ; sys_platform != 'emscripten'"
+      - httpx==0.29.0
+      - httpx2==2.18.5
+      - "httpx2-jsfetch==1.0 ; sys_platform == 'emscripten'"
+      - huggingface-hub==2.9.0
+      - humanfriendly==10.1
+      - hypothesis==6.179.0
       - identify==2.6.20
-      - idna==3.20
+      - idna==3.22
       - immutables==0.21
       - iniconfig==2.3.1
       - jinja2==3.1.6
@@ -68,7 +65,7 @@ dependencies:
       - jupyter-core==5.9.1
       - kernels==0.19.3
       - kiwisolver==1.5.1
-      - librt==0.17.0
+      - "librt==0.17.0 ; platform_python_implementation != 'PyPy'"
       - lightning==2.6.6
       - lightning-utilities==0.15.3
       - markdown-it-py==4.4.0
@@ -77,82 +74,76 @@ dependencies:
       - mdurl==0.1.2
       - mpmath==1.3.0
       - multidict==7.3.0
-      - mypy==2.4.1
+      - mypy==2.5.0
       - mypy-extensions==1.2.0
-      - narwhals==2.29.0
+      - narwhals==2.31.0
       - nbformat==5.11.1
-      - "networkx==3.6.1 ; python_full_version < '3.12'"
-      - "networkx==3.7 ; python_full_version >= '3.12'"
+      - networkx==3.7
       - nodeenv==1.12.0
-      - "numpy==2.4.6 ; python_full_version < '3.12'"
-      - "numpy==2.5.5 ; python_full_version >= '3.12'"
-      - "nvidia-cublas==13.1.1.3 ; sys_platform == 'linux'"
-      - "nvidia-cuda-cupti==13.0.85 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-cuda-nvrtc==13.0.88 ; sys_platform == 'linux'"
-      - "nvidia-cuda-runtime==13.0.96 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-cudnn-cu13==9.24.0.43 ; sys_platform == 'linux'"
-      - "nvidia-cufft==12.0.0.61 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-cufile==1.15.1.6 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-curand==10.4.0.35 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-cusolver==12.0.4.66 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-cusparse==12.6.3.3 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-cusparselt-cu13==0.8.1 ; sys_platform == 'linux'"
-      - "nvidia-nccl-cu13==2.30.7 ; sys_platform == 'linux'"
-      - "nvidia-nvjitlink==13.5.37 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
-      - "nvidia-nvshmem-cu13==3.4.5 ; sys_platform == 'linux'"
-      - "nvidia-nvtx==13.0.85 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
+      - numpy==2.6.0
+      - "nvidia-cublas==13.4.3.11 ; sys_platform == 'linux'"
+      - "nvidia-cuda-cccl==13.3.5.0.6 ; sys_platform == 'linux'"
+      - "nvidia-cuda-cupti==13.2.86 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
+      - "nvidia-cuda-nvrtc==13.2.86 ; sys_platform == 'linux'"
+      - "nvidia-cuda-runtime==13.2.86 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
+      - "nvidia-cudnn-cu13==9.28.1.4 ; sys_platform == 'linux'"
+      - "nvidia-cufft==12.2.0.57 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
+      - "nvidia-cufile==1.17.1.22 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
+      - "nvidia-cusolver==12.2.0.11 ; sys_platform == 'linux'"
+      - "nvidia-cusparse==12.7.10.12 ; sys_platform == 'linux'"
+      - "nvidia-cusparselt-cu13==0.8.1.post1 ; sys_platform == 'linux'"
+      - "nvidia-nccl-cu13==2.32.3 ; sys_platform == 'linux'"
+      - "nvidia-nvjitlink==13.5.79 ; sys_platform == 'linux'"
+      - "nvidia-nvshmem-cu13==3.8.0 ; sys_platform == 'linux'"
+      - "nvidia-nvtx==13.2.86 ; (platform_machine == 'aarch64' or platform_machine == 'x86_64') and sys_platform == 'linux'"
       - omegaconf==2.4.0
-      - opentelemetry-api==1.45.2
-      - opentelemetry-exporter-http-transport==0.66b2
-      - opentelemetry-exporter-otlp-common==0.66b2
-      - opentelemetry-exporter-otlp-proto-common==1.45.2
-      - opentelemetry-exporter-otlp-proto-http==1.45.2
-      - opentelemetry-proto==1.45.2
-      - opentelemetry-sdk==1.45.2
-      - opentelemetry-semantic-conventions==0.66b2
+      - opentelemetry-api==1.46.2
+      - opentelemetry-exporter-otlp-proto-common==1.46.2
+      - opentelemetry-proto==1.46.2
+      - opentelemetry-sdk==1.46.2
+      - opentelemetry-semantic-conventions==0.67b2
       - packaging==25.0
-      - pandas==3.1.1
+      - pandas==3.1.2
       - pathspec==1.1.1
       - peft==0.22.0
-      - pillow==13.0.0
-      - platformdirs==4.14.7
+      - pillow==13.1.0
+      - platformdirs==4.16.0
       - pluggy==1.7.0
       - pre-commit==4.7.0
       - propcache==0.5.4
-      - protobuf==7.36.2
+      - protobuf==7.37.1
       - psutil==7.2.2
       - pulp==3.3.2
-      - pyarrow==26.0.1
-      - pydantic==2.14.3
-      - pydantic-core==2.50.4
-      - pygments==2.21.0
-      - pyparsing==3.3.3
-      - "pyreadline3==3.5.6 ; sys_platform == 'win32'"
+      - pyarrow==27.0.0
+      - pydantic==2.14.4
+      - pydantic-core==2.50.5
+      - pygments==2.21.1
+      - pyparsing==3.3.4
+      - "pyreadline3==3.6.1 ; sys_platform == 'win32'"
       - pytest==9.2.0
       - pytest-timeout==2.4.0
-      - pytest-xdist==3.8.0
+      - pytest-xdist==3.9.0
       - python-dateutil==4.0.0
-      - python-discovery==1.9.5
+      - python-discovery==1.9.16
       - pytokens==0.4.1
       - pytorch-lightning==2.6.6
-      - pyyaml==6.0.3
+      - pyyaml==6.0.5
       - referencing==0.37.0
-      - regex==2026.12.28
+      - regex==2027.1.7
       - requests==2.34.2
       - rich==15.0.0
-      - rpds-py==2026.9.1
-      - ruff==0.17.6
+      - rpds-py==2026.12.2
+      - ruff==0.17.8
       - safetensors==0.8.0
-      - scikit-learn==1.9.1
-      - "scipy==1.17.1 ; python_full_version < '3.12'"
-      - "scipy==1.18.1 ; python_full_version >= '3.12'"
+      - scikit-learn==1.10.0
+      - scipy==1.18.1
       - setuptools==84.2.1
       - shellingham==1.5.4
       - shfmt-py==4.2.0
       - smart-open==7.7.1
       - smmap==5.0.3
       - snakefmt==2.1.0
-      - snakemake==9.27.1
+      - snakemake==9.27.2
       - snakemake-executor-plugin-slurm==2.8.0
       - snakemake-executor-plugin-slurm-jobstep==0.6.1
       - snakemake-interface-common==1.23.0
@@ -163,36 +154,36 @@ dependencies:
       - snakemake-interface-storage-plugins==4.4.1
       - sniffio==1.3.1
       - sortedcontainers==2.4.0
-      - sqlalchemy==2.0.58
+      - sqlalchemy==2.0.59
       - sqlmodel==0.0.37
       - sympy==1.14.0
       - tabulate==0.10.0
       - tenacity==9.2.1
       - threadpoolctl==3.8.0
       - throttler==1.2.3
-      - timm==1.0.32
+      - timm==1.1.0
       - tokenizers==0.23.3
       - tomlkit==0.15.3
-      - torch==2.14.1
+      - torch==2.16.0
       - torchmetrics==1.9.0
-      - torchvision==0.29.1
-      - tqdm==4.70.1
+      - torchvision==0.29.2
+      - tqdm==4.70.2
       - traitlets==5.16.1
       - transformers==5.27.1
-      - "triton==3.8.0 ; python_full_version < '3.15' and sys_platform == 'linux'"
-      - truststore==0.10.5
-      - typer==0.30.1
-      - types-jsonschema==4.26.0.20261006
-      - types-pyyaml==6.0.12.20261113
-      - types-tabulate==0.10.0.20261006
+      - "triton==3.9.0 ; python_full_version < '3.16' and sys_platform == 'linux'"
+      - "truststore==0.10.5 ; sys_platform != 'emscripten'"
+      - typer==0.37.1
+      - types-jsonschema==4.26.0.20261224
+      - types-pyyaml==6.0.12.20261230
+      - types-tabulate==0.10.0.20261223
       - typing-extensions==4.16.0
       - typing-inspection==0.4.5
       - tzdata==2026.6
-      - urllib3==2.8.0
+      - urllib3==2.8.1
       - virtualenv==21.14.5
-      - wandb==0.31.0
-      - wandb-workspaces==0.4.13
+      - wandb==0.32.0
+      - wandb-workspaces==0.5.0
       - wrapt==2.5.2
       - xxhash==4.1.0
       - yarl==1.25.1
-      - yte==1.9.4
+      - yte==1.9.5

@@ -1,4 +1,4 @@
-"""Install and run everything with one command. Needs only Python 3.11+ and git.
+"""Install and run everything with one command. Needs only Python 3.15 and git.
 
     python3 reproduce.py                   create .venv from requirements.lock, then build all tables and figures
     python3 reproduce.py acid_figure_5     build one of them, those of a paper (acid, forward_gradient), or the claims
@@ -35,7 +35,7 @@ _UNTESTED = VENV / "lacks-test-tools"
 _TESTS_ONLY = "\n# Only for tests"  # begins the second part of requirements.lock
 INSTALL = (str(PYTHON), "-m", "pip", "--disable-pip-version-check", "install", "--quiet")
 # What the wheels of torch in requirements.lock are built for
-NEWEST_PYTHON = (3, 14)
+PYTHON_VERSION = (3, 15)
 OLDEST_MACOS = (14, 0)
 OLDEST_GLIBC = (2, 28)
 _OLDEST_DRIVER = (580, 0)
@@ -87,13 +87,12 @@ def _is_older(version, oldest):
 
 
 def _unsupported_python():
-    """Return a message if torch has no wheel for this Python, else None."""
-    newest = "{}.{}".format(*NEWEST_PYTHON)
-    free_threaded = sysconfig.get_config_var("Py_GIL_DISABLED") and sys.version_info < (3, 14)
-    if sys.version_info[:2] <= NEWEST_PYTHON and sys.implementation.name == "cpython" and not free_threaded:
+    """Return a message if this is not the Python of requirements.lock, else None."""
+    if sys.version_info[:2] == PYTHON_VERSION and sys.implementation.name == "cpython":
         return None
-    this = f"{platform.python_implementation()} {sys.version_info[0]}.{sys.version_info[1]}{'t' * bool(free_threaded)}"
-    return f"the torch of requirements.lock has no wheel for {this}: use CPython 3.11 to {newest}, e.g. python3.13"
+    needed = "{}.{}".format(*PYTHON_VERSION)
+    this = f"{platform.python_implementation()} {sys.version_info[0]}.{sys.version_info[1]}"
+    return f"needs CPython {needed}, this is {this}: call `python{needed} reproduce.py`, see docs/install.md"
 
 
 def _unsupported_system():
@@ -101,7 +100,7 @@ def _unsupported_system():
     system = platform.system()
     machine = platform.machine()
     libc, version = platform.libc_ver()
-    advice = "use a container or conda-forge's torch, see docs/install.md"
+    advice = "use a container, see docs/install.md"
     if system == "Darwin" and machine != "arm64":
         this = "Intel Macs"
         advice = f"on Apple silicon use a Python for arm64; else {advice}"
@@ -112,7 +111,6 @@ def _unsupported_system():
         advice = "it needs 64-bit Linux on x86_64 or aarch64, or a Mac with arm64"
     elif "musl" in f"{libc} {sysconfig.get_config_var('HOST_GNU_TYPE')}":
         this = "Linux with musl, such as Alpine"
-        advice = "use a container, see docs/install.md"
     else:
         this = libc == "glibc" and _is_older(version, OLDEST_GLIBC) and "glibc before {}.{}".format(*OLDEST_GLIBC)
     return f"the torch of requirements.lock has no wheel for {this}: {advice}" if this else None
@@ -141,9 +139,7 @@ def _explain_gpu(name, driver, capability=""):
 
 
 def require_machine():
-    """Exit with a message where the environment cannot be made. The check is here because this file runs first."""
-    if sys.version_info < (3, 11):  # noqa: UP036 - see above
-        fail("needs Python 3.11 or newer, this is {}".format(sys.version.split()[0]))  # noqa: UP032 - see above
+    """Exit with a message where the environment cannot be made. Older Pythons must parse this file to get here."""
     if os.name == "nt":
         fail("needs Linux or macOS; on Windows run it in WSL, which `wsl --install` sets up")
     if line := _unsupported_system() or _unsupported_python():
@@ -247,7 +243,6 @@ def main():
     os.environ["PATH"] = f"{PYTHON.parent}{os.pathsep}{os.environ.get('PATH', '')}"
     # this clone's code, even if .venv belongs to another one or cannot be adapted
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(ROOT / "src"), os.environ.get("PYTHONPATH")]))
-    os.environ["PYTHONUTF8"] = "1"  # independent of the locale
     os.environ["MPLBACKEND"] = "agg"  # a notebook passes on its own, which .venv lacks
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # else each process would compile every module again
     os.execv(PYTHON, [str(PYTHON), "-m", module, *arguments])

@@ -4,8 +4,6 @@ Run `python benchmarks/alternatives.py`; it takes ten minutes of one core, needs
 two pretrained models. It writes `benchmarks/results/alternatives.json` and `alternatives.md`.
 """
 
-from __future__ import annotations
-
 import argparse
 import runpy
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Each end of a cable is a TAP device. A process reads the frames that one end sends and writes them to the other later.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import fcntl

@@ -8,8 +8,6 @@ prints the workers' loss, the accuracy of their mean, and for each kind of param
 and of the workers' distances from it. At the end, it appends all this to the file as one line.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import time

@@ -12,8 +12,6 @@ Run `python benchmarks/forward_gradient.py` on an otherwise idle machine; it tak
 `.md`: time and memory with the intermediate target, the span, predsim and probes.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import sys

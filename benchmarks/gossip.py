@@ -5,8 +5,6 @@ and memory by number of workers, the effect of the A²CiD² momentum on a quadra
 network link.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import multiprocessing

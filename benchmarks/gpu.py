@@ -6,8 +6,6 @@ Images are random, with CIFAR-10's shape. To try the script without a GPU, use
 `--size tiny --device cpu --results FOLDER`.
 """
 
-from __future__ import annotations
-
 import argparse
 import time
 from collections.abc import Callable, Iterator

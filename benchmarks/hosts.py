@@ -4,8 +4,6 @@ A host is a network namespace with one process. The hosts of a run hang on a bri
 packet leaves them. Needs Linux, root and iproute2. A gradient is mostly sleep, as if a GPU computed it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import itertools

@@ -9,8 +9,6 @@ if the tests do not finish. Only a temporary copy of the code is changed. To sav
 and the tests run in forks of this process.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 import contextlib

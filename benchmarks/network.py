@@ -6,8 +6,6 @@ script can be stopped and continued; delete the file to measure anew. It writes 
 DiLoCo is measured only if torchft is installed.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import importlib.util

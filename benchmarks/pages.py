@@ -3,8 +3,6 @@
 To compare the speed of several functions, all of them do the same work in turns; a ratio is the median over the turns.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

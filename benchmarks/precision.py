@@ -4,8 +4,6 @@ Run `python benchmarks/precision.py`; it takes five minutes of one core. It writ
 and `precision.md`.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterator
 from contextlib import nullcontext

@@ -6,8 +6,6 @@ all-reduce, and how well averagings per gradient and consensus distance agree wi
 are wall-clock times, because they have to include waiting.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

@@ -4,8 +4,6 @@ Call `python benchmarks/ratios.py NAME` or `unlocked bench NAME`, where NAME is 
 The scripts with these names in `benchmarks/` measure more.
 """
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import json

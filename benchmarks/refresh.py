@@ -6,8 +6,6 @@ An MLP with BatchNorm learns scikit-learn's digits, by SGD with momentum 0.9 at 
 schedule. The loader sleeps. The loss is the workers' mean over the second half of their steps.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import tempfile

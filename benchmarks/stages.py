@@ -7,8 +7,6 @@ stages are network namespaces with so many milliseconds between them each way, w
 what a process writes to its sockets, memory is its peak above that before the net is built. Linux only.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -7,8 +7,6 @@
 Everything is built in temporary folders. The machine must be idle: all CPU time on it counts as the workflow's.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

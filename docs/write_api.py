@@ -1,7 +1,5 @@
 """Writes api.md from the docstrings: `python docs/write_api.py`. It reads the source, so it needs no framework."""
 
-from __future__ import annotations
-
 import ast
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """Helpers that compare the results of two trainings or two workflow runs, ignoring times."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Fixtures shared by all tests: reference numbers, small runs on the digits data set, their training, commands."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gc

@@ -1,7 +1,5 @@
 """Fake records, figures, tables and verdicts, and a fake W&B server, to test reports without training."""
 
-from __future__ import annotations
-
 import atexit
 import copy
 import functools

@@ -1,7 +1,5 @@
 """Helpers that run the workflow in a separate process, from any folder."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

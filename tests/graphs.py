@@ -1,7 +1,5 @@
 """Tells which graphs exist for a number of workers."""
 
-from __future__ import annotations
-
 from unlocked.errors import SettingError
 from unlocked.gossip import topology
 

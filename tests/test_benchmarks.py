@@ -1,7 +1,5 @@
 """Tests the scripts in `benchmarks/` with tiny workloads, and that the compared implementations do the same work."""
 
-from __future__ import annotations
-
 import argparse
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Tests the command line: output, errors, and that a record can be reproduced from its config file."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

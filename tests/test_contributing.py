@@ -1,7 +1,5 @@
 """Tests CONTRIBUTING's table of additions: makes each of them in a copy of the package and builds figures with them."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests the README, the docs and the notebook: that their commands, links and code work."""
 
-from __future__ import annotations
-
 import ast
 import html
 import json
@@ -232,10 +230,10 @@ def test_images(tmp_path: Path) -> None:
     stamp = "import reproduce; reproduce.VENV.mkdir(); reproduce.PYTHON = reproduce.ROOT / 'reproduce.py'; "
     stamp += "reproduce.STAMP.write_text(reproduce.wanted()); "  # as if the environment existed already
     subprocess.run([sys.executable, "-c", stamp + make], cwd=tmp_path, check=True)
-    assert re.search(r"^FROM python:3\.1[1-9]-slim$", text, re.MULTILINE)
+    assert re.search(r"^FROM python:3\.15-slim$", text, re.MULTILINE)
     assert 'ENTRYPOINT ["python3", "reproduce.py"]' in text
     definition = (ROOT / "unlocked.def").read_text()
-    assert re.search(r"^From: python:3\.1[1-9]-slim$", definition, re.MULTILINE)
+    assert re.search(r"^From: python:3\.15-slim$", definition, re.MULTILINE)
     assert 'exec unlocked reproduce "$@"' in definition
 
 

@@ -1,7 +1,5 @@
 """Tests the code's structure: imports between layers, independent methods, types, lint."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

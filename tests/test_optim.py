@@ -1,7 +1,5 @@
 """Tests the optimiser against torch's, and the large-batch schedule against the code released with the A²CiD² paper."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

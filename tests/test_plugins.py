@@ -238,6 +238,29 @@ def test_only_edits_that_can_change_results_change_the_code(forget):
     assert replace(paper).code == paper.code
 
 
+def test_lazy_imports_and_annotations_count_as_any_others(forget):
+    script = """
+lazy import helper
+class Scale:
+    factor: OnlyForTypeCheckers = 2
+def guess(g: OnlyForTypeCheckers): return helper.squash(g) * Scale.factor
+guesses.register(guesses.Guess("own", function=guess))
+"""
+
+    def code_of(text, helper, is_used=False):
+        forget()
+        Path("helper.py").write_text(f"lazy from torch import {helper} as squash")
+        exec(HEAD + text, names := {"__name__": "__main__"})
+        if is_used:
+            names["guess"](torch.ones(1))
+        return replace(paper, guess="own").code
+
+    ((paper, _),) = list_pairs(plan_of("", f"{GUESS} with guess=ntk"))
+    first = code_of(script, "tanh")
+    assert code_of(script, "tanh", is_used=True) == code_of(f"\n{script}", "tanh") == first
+    assert code_of(script, "sin") != first
+
+
 def test_a_script_that_registers_again_trains_again(capsys):
     code = "guesses.register(guesses.Guess('own', function=lambda g: {}))"
     ((_, run),) = list_pairs(plan_of(code.format("g"), f"{GUESS} with guess=own"))
@@ -508,6 +531,17 @@ def make(mean):
 guesses.register(guesses.Guess("own", function=make(Mean()), trains_heads=True))
 blocks.register("own")(lambda channels, _: [nn.Conv2d(channels, 4, 3), nn.Sequential(nn.Dropout(), nn.Conv2d(4, 4, 1))])
 """
+
+
+def test_what_a_lazily_imported_helper_remembers_starts_anew():
+    Path("helper.py").write_text("import torch\nCALLS = []\ndef squash(g): CALLS.append(1); return g + len(CALLS)")
+    code = "lazy from helper import squash\nguesses.register(guesses.Guess('own', function=lambda g: squash(g)))"
+    Path("mine.py").write_text(HEAD + code)
+    plugins.load_plugins("mine.py")
+    run = config.run_from(FORWARD | {"model.name": "resnet18_2", "model.width": 0.0625})
+    for place in ("first", "second"):
+        runner.train([run], Path(place))
+    assert_same_record(*(record.load(integrity.folder_of(Path(place), run)) for place in ("first", "second")))
 
 
 def test_what_a_plugin_remembers_starts_anew_and_is_in_the_checkpoint(forget):

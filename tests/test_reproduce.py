@@ -1,5 +1,6 @@
 """Tests `reproduce.py` on machines for which the lock has no wheels, and in a clone that was moved or copied."""
 
+import ast
 import os
 import re
 import shutil
@@ -23,16 +24,17 @@ def reproduce(monkeypatch):
 @pytest.mark.parametrize(
     ("system", "machine", "version", "python", "told"),
     [
-        ("Linux", "x86_64", "2.28", (3, 11), None),
-        ("Linux", "aarch64", "2.41", (3, 14), None),
-        ("Linux", "x86_64", "", (3, 12), None),
-        ("Darwin", "arm64", "14", (3, 13), None),
-        ("Darwin", "arm64", "26.1", (3, 13), None),
-        ("Darwin", "x86_64", "15.2", (3, 12), "Intel Macs: on Apple silicon use a Python for arm64"),
-        ("Darwin", "arm64", "13.6.1", (3, 12), "macOS before 14"),
-        ("Linux", "x86_64", "2.17", (3, 12), "glibc before 2.28"),
-        ("Linux", "ppc64le", "2.34", (3, 12), "Linux on ppc64le"),
-        ("Linux", "x86_64", "2.36", (3, 15), "3.15: use CPython 3.11 to 3.14"),
+        ("Linux", "x86_64", "2.28", (3, 15), None),
+        ("Linux", "aarch64", "2.41", (3, 15), None),
+        ("Linux", "x86_64", "", (3, 15), None),
+        ("Darwin", "arm64", "14", (3, 15), None),
+        ("Darwin", "arm64", "26.1", (3, 15), None),
+        ("Darwin", "x86_64", "15.2", (3, 15), "Intel Macs: on Apple silicon use a Python for arm64"),
+        ("Darwin", "arm64", "13.6.1", (3, 15), "macOS before 14"),
+        ("Linux", "x86_64", "2.17", (3, 15), "glibc before 2.28"),
+        ("Linux", "ppc64le", "2.34", (3, 15), "Linux on ppc64le"),
+        ("Linux", "x86_64", "2.36", (3, 14), "3.14: call `python3.15 reproduce.py`"),
+        ("Linux", "x86_64", "2.36", (3, 16), "3.16: call `python3.15 reproduce.py`"),
     ],
 )
 def test_machines_without_a_wheel_get_one_line(reproduce, monkeypatch, system, machine, version, python, told):
@@ -46,13 +48,17 @@ def test_machines_without_a_wheel_get_one_line(reproduce, monkeypatch, system, m
         if told is None:
             reproduce.require_machine()
         else:
-            with pytest.raises(SystemExit, match=f"^reproduce.py: .* has no wheel for .*{told}"):
+            with pytest.raises(SystemExit, match=f"^reproduce.py: .*{told}"):
                 reproduce.require_machine()
+
+
+def test_old_pythons_get_as_far_as_that_line():
+    ast.parse((ROOT / "reproduce.py").read_text(), feature_version=(3, 8))
 
 
 def test_the_limits_are_those_of_the_locked_torch():
     """With another torch, look at the names of its wheels, then update reproduce.py and docs/install.md."""
-    assert re.search(r"(?m)^torch==2\.14\.", (ROOT / "requirements.lock").read_text())
+    assert re.search(r"(?m)^torch==2\.16\.", (ROOT / "requirements.lock").read_text())
 
 
 def output(*line, folder):

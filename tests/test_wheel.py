@@ -1,7 +1,5 @@
 """Tests the built wheel: the methods need only its required libraries, and the artifact works in an empty folder."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

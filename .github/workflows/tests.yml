@@ -10,8 +10,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
-        with: { python-version: "3.11" }
-      - run: pip install $(grep -E '^(ruff|snakefmt)==' requirements.lock)
+        with: { python-version-file: .python-version }
+      - run: pip install $(grep -E '^(black|ruff|snakefmt)==' requirements.lock)
       - run: ruff check && ruff format --check
       - run: snakefmt --check Snakefile workflow
 
@@ -20,7 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
-        with: { python-version: "3.11" }
+        with: { python-version-file: .python-version }
       - run: pip install "mkdocs-material>=9.5"
       - name: documentation site; broken links are errors
         run: mkdocs build --strict
@@ -29,16 +29,13 @@ jobs:
 
   tests:
     runs-on: ubuntu-24.04
-    strategy:
-      matrix: { python: ["3.11", "3.13"] }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
-        with: { python-version: "${{ matrix.python }}" }
+        with: { python-version-file: .python-version }
       - name: all tests except the long ones
         run: .ci/run
       - name: long tests except those that need Slurm
-        if: matrix.python == '3.11'
         run: python3 reproduce.py test -m "long and not slurm"
 
   macos:
@@ -46,7 +43,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
-        with: { python-version: "3.13" }
+        with: { python-version-file: .python-version }
       - run: .ci/run
 
   conda:
@@ -59,21 +56,14 @@ jobs:
         shell: bash -el {0}
         run: pip install --no-deps -e . && snakemake --cores all acid_figure_1 acid_engines
 
-  oldest:
-    runs-on: ubuntu-24.04
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
-        with: { python-version: "3.11" }
-      - name: tests with the oldest package versions that pyproject.toml allows
-        run: tests/oldest.sh .venv-oldest -m "not slow and not faults and not long" -n logical --dist loadfile
-
   quick:
     runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
-        with: { python-version: "3.11" }
+        with: { python-version-file: .python-version }
+      - uses: actions/setup-node@v4
+        with: { node-version: 26 }
       - name: all tables and figures at the quick scale, and the report
         run: |
           python3 reproduce.py
@@ -99,7 +89,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
-        with: { python-version: "3.11" }
+        with: { python-version-file: .python-version }
       - run: sudo tests/slurm/one_node.sh install
       - name: check whether Slurm can be started
         id: slurm

@@ -6,9 +6,8 @@ Jobs of a workflow send their command to the workflow's preloaded process; all o
 import sys
 
 from unlocked.workflow.fork_client import run_in_server
+lazy from unlocked.cli import main
 
 if (code := run_in_server(sys.argv[1:])) is None:
-    from unlocked.cli import main
-
     code = main()
 sys.exit(code)

@@ -1,10 +1,8 @@
 """Defines the commands of the `unlocked` program, some of which are also called by the workflow.
 
-Each command is a function in `GROUPS`, with the names of its options. Its docstring is its help text. Commands import
-what they need when they are called, so that `--help` is fast.
+Each command is a function in `GROUPS`, with the names of its options. Its docstring is its help text. Imports are lazy,
+so that `--help` is fast.
 """
-
-from __future__ import annotations
 
 import argparse
 import json
@@ -13,10 +11,11 @@ import subprocess
 import sys
 import time
 import traceback
+import warnings
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 
 from unlocked import __version__
 from unlocked._utils import paths
@@ -32,11 +31,35 @@ from unlocked.errors import (
     format_with_type,
     to_storage_error,
 )
-
-if TYPE_CHECKING:
-    from unlocked.papers.run import Run
-    from unlocked.planning.plan import Plan
-    from unlocked.report.sources import Sources
+lazy from unlocked import launcher
+lazy from unlocked.analysis import claims as claim_tests
+lazy from unlocked.analysis import power
+lazy from unlocked.items.copies import note_copies
+lazy from unlocked.items.output import write_text
+lazy from unlocked.papers import PAPERS
+lazy from unlocked.papers.run import Run
+lazy from unlocked.planning.config import read_runtime, run_from_file, scale_names
+lazy from unlocked.planning.plan import Plan, get_plan
+lazy from unlocked.plugins import explain_error
+lazy from unlocked.report import build, gallery, html, redraw, runs_table
+lazy from unlocked.report import costs as cost_tables
+lazy from unlocked.report import docs as manual
+lazy from unlocked.report.cells import format_cells, list_cells
+lazy from unlocked.report.check_report import print_check
+lazy from unlocked.report.pending import MissingRuns, write_placeholder
+lazy from unlocked.report.sources import Sources, find_origin, plan_nothing
+lazy from unlocked.store import integrity
+lazy from unlocked.store.catalogue import list_folders
+lazy from unlocked.store.record import to_frames
+lazy from unlocked.tracking import reports, sync
+lazy from unlocked.training import allocator, runner
+lazy from unlocked.training.cards import claim_card
+lazy from unlocked.training.evaluation import find_and_evaluate, format_evaluation
+lazy from unlocked.vision import data as data_sets
+lazy from unlocked.workflow import commands_docs, fork_server, settings_docs
+lazy from unlocked.workflow import doctor as examination
+lazy from unlocked.workflow.benchmarks import build_command
+lazy from unlocked.workflow.reproduce import run_snakemake
 
 Action = Callable[[argparse.Namespace], int | None]  # a command; returns an exit code, or None for 0
 EXPLAINED_ERRORS = (SettingError, DataError, MachineError, StorageError)  # errors whose messages say what to do
@@ -85,24 +108,15 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
 
 
 def read_plan(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Plan:
-    from unlocked.planning.config import read_runtime
-    from unlocked.planning.plan import get_plan
-
     return get_plan(arguments.scale, arguments.set, read_runtime(arguments.runtime), only, vars(arguments).get("study"))
 
 
 def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = None) -> Sources:
-    from unlocked.report.sources import Sources
-
     return Sources(read_plan(arguments, only), arguments.results, arguments.figures)
 
 
 def read_any_sources(arguments: argparse.Namespace) -> Sources:
     """Return the sources of a scale, which needs no file if the results have runs of it."""
-    from unlocked.planning.config import read_runtime, scale_names
-    from unlocked.report.sources import Sources, plan_nothing
-    from unlocked.store.catalogue import list_folders
-
     if arguments.set or arguments.scale in scale_names() or not list_folders(arguments.results, arguments.scale):
         return read_sources(arguments)
     return Sources(plan_nothing(arguments.scale, read_runtime(arguments.runtime)), arguments.results, arguments.figures)
@@ -111,8 +125,6 @@ def read_any_sources(arguments: argparse.Namespace) -> Sources:
 def note_kept(sources: Sources, path: Path) -> bool:
     """Return whether a file of earlier results exists. If so, print that it is used in place of records."""
     if path.is_file():
-        from unlocked.report.sources import find_origin
-
         say(f"no recorded runs in {sources.results}; using {path} ({find_origin(path)}, {len(sources.runs.runs)} runs)")
     return path.is_file()
 
@@ -125,8 +137,6 @@ def write_output(path: Path | None, text: str) -> None:
 
 def plan(arguments: argparse.Namespace) -> None:
     """List all figures, tables and runs with their expected costs."""
-    from unlocked.papers import PAPERS
-
     plan = read_plan(arguments)
     described = plan.describe(arguments.paper and choose("--paper", arguments.paper, PAPERS))
     if arguments.json:
@@ -151,12 +161,10 @@ def plan(arguments: argparse.Namespace) -> None:
 
 def data(arguments: argparse.Namespace) -> None:
     """Load data sets, downloading them if necessary, and print their sizes and checksums."""
-    from unlocked.vision import data
-
     if arguments.out and len(arguments.names) > 1:
         raise SettingError("--out", str(arguments.out), "holds one data set: call the command for each")
     for name in arguments.names:
-        loaded = data.load(name, arguments.root)
+        loaded = data_sets.load(name, arguments.root)
         sizes = {"train": len(loaded.train), "test": len(loaded.test), "classes": loaded.classes, "pixels": loaded.size}
         names = {"class_names": loaded.class_names, "note": loaded.copies} if loaded.class_names else {}
         facts = {"name": name, "source": loaded.source, "checksum": loaded.checksum, **sizes, **names}
@@ -174,8 +182,6 @@ def select_runs(arguments: argparse.Namespace) -> tuple[list[Run], dict[str, lis
     if arguments.study and arguments.configs:
         raise SettingError("--study", str(arguments.study), "is for --runs: leave it out")
     if arguments.configs:
-        from unlocked.planning.config import run_from_file
-
         return [run_from_file(path, arguments.change, arguments.runtime) for path in arguments.configs], {}
     if not arguments.runs:
         raise SettingError("train", "", "needs config files or --runs")
@@ -193,13 +199,8 @@ def train(arguments: argparse.Namespace) -> None:
     if arguments.scale != OPTIONS["--scale"]["default"] and (others := {run.scale for run in runs} - {arguments.scale}):
         raise SettingError("--scale", arguments.scale, f"is for runs of the plan; these files say {min(others)}")
     items |= {run.id: arguments.items for run in runs if arguments.items}
-    from unlocked import launcher
-    from unlocked.store import integrity
-    from unlocked.training.cards import claim_card
-    from unlocked.training.runner import train
-
     with claim_card(runs) as placed:
-        done = train(placed, arguments.results, items, arguments.again, arguments.deadline)
+        done = runner.train(placed, arguments.results, items, arguments.again, arguments.deadline)
     if (here := launcher.set_rank_variables()) is not None and here.rank:
         return  # only rank 0 reports
     may_pause = [run for run in runs if arguments.deadline or run.runtime.until]
@@ -210,31 +211,22 @@ def train(arguments: argparse.Namespace) -> None:
 
 def evaluate(arguments: argparse.Namespace) -> None:
     """Compute the test accuracy of a finished run again, from its weights."""
-    from unlocked.planning.config import read_runtime
-    from unlocked.training.evaluation import find_and_evaluate, format_evaluation
-
     result = find_and_evaluate(arguments.run, arguments.results, read_runtime(arguments.runtime))
     print(json.dumps(result, indent=1) if arguments.json else format_evaluation(result))
 
 
 def reproduce(arguments: argparse.Namespace) -> None:
     """Build tables and figures, e.g. acid_figure_1, training what they need. `reproduce --help` lists them."""
-    from unlocked.workflow.reproduce import run_snakemake
-
     run_snakemake(arguments.words)
 
 
 def study(arguments: argparse.Namespace) -> None:
     """Compare your methods as a file describes it: tune, train, and write a table and figures."""
-    from unlocked.workflow.reproduce import run_snakemake
-
     run_snakemake([*arguments.words, "--config", f"study={arguments.file}"])
 
 
 def cells(arguments: argparse.Namespace) -> None:
     """List cells of the papers with the published value, ours, the cost here and the command that trains them."""
-    from unlocked.report.cells import format_cells, list_cells
-
     sources = read_sources(arguments)
     selection = " ".join(arguments.selection)
     rows = list_cells(sources, selection)
@@ -243,16 +235,12 @@ def cells(arguments: argparse.Namespace) -> None:
 
 def curves(arguments: argparse.Namespace) -> int:
     """Compare runs with the published curves of forward gradients; --out draws both. Exits with 1 if one differs."""
-    from unlocked.report.check_report import print_check
-
     return 0 if print_check(read_sources(arguments), " ".join(arguments.selection), arguments.out) else 1
 
 
 def item(arguments: argparse.Namespace) -> int:
     """Create figures and tables from the recorded and the shipped runs."""
     if arguments.serve is not None:
-        from unlocked.workflow import fork_server
-
         return fork_server.serve(arguments.serve, main)
     plan = read_plan(arguments, arguments.names)
     return max(run_command(partial(draw_item, plan, name), arguments) for name in arguments.names)
@@ -260,14 +248,9 @@ def item(arguments: argparse.Namespace) -> int:
 
 def draw_item(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     """Create one figure or table. The message of any error names it."""
-    from unlocked.report.pending import MissingRuns, write_placeholder
-
-    if plan.only_shipped or plan.scale.head.shipped == plan.scale.name:
-        from unlocked.report.redraw import build
-    else:
-        from unlocked.report.build import build
+    builder = redraw if plan.only_shipped or plan.scale.head.shipped == plan.scale.name else build
     try:
-        print(*build(plan.item(name), plan, arguments.results, arguments.figures), sep="\n")
+        print(*builder.build(plan.item(name), plan, arguments.results, arguments.figures), sep="\n")
     except Exception as error:
         if not (isinstance(error, MissingRuns) and arguments.pending):
             error.add_note(f"{name} was not drawn")
@@ -277,8 +260,6 @@ def draw_item(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
 
 def runs(arguments: argparse.Namespace) -> None:
     """Pack runs with a table of them, compare them with an earlier table, or restore packed runs."""
-    from unlocked.report import runs_table
-
     if arguments.small and not arguments.out:
         raise SettingError("--small", True, "is for checkpoints and weights, which need a file of their own: add --out")
     all_scales = arguments.scale is None
@@ -295,10 +276,6 @@ def runs(arguments: argparse.Namespace) -> None:
 
 def claims(arguments: argparse.Namespace) -> None:
     """Judge the papers' claims by the recorded and shipped runs; without records, show the stored verdicts."""
-    from unlocked.analysis import claims, power
-    from unlocked.items.copies import note_copies
-    from unlocked.store.record import to_frames
-
     sources = read_sources(arguments, ["claims_verdicts"])
     if arguments.power:
         table = power.tabulate_power(sources.plan.claims, to_frames(sources.finished), sources.plan.scale.head)
@@ -306,21 +283,18 @@ def claims(arguments: argparse.Namespace) -> None:
         return
     kept = sources.frames.runs.empty and note_kept(sources, sources.verdicts)
     if kept:
-        judged = claims.read(sources.verdicts)
+        judged = claim_tests.read(sources.verdicts)
     else:
         frames, others = sources.gather([*sources.plan.runs])
         if note := note_copies(frames.runs, others):
             say(note.strip())
-        judged = claims.tabulate_verdicts(sources.plan.claims, frames)
+        judged = claim_tests.tabulate_verdicts(sources.plan.claims, frames)
     rows = json.loads(judged.to_json(orient="records"))  # pandas turns NaN into null
-    print(json.dumps(rows, indent=1, ensure_ascii=False) if arguments.json else claims.as_text(judged))
+    print(json.dumps(rows, indent=1, ensure_ascii=False) if arguments.json else claim_tests.as_text(judged))
 
 
 def report(arguments: argparse.Namespace) -> None:
     """Write the HTML report, the gallery or the W&B reports."""
-    from unlocked.report import gallery, html
-    from unlocked.tracking import reports
-
     if not arguments.wandb and (arguments.upload or arguments.dry_run):
         raise SettingError("--upload" if arguments.upload else "--dry-run", True, "is for the W&B reports: add --wandb")
     if arguments.gallery and arguments.wandb:
@@ -341,16 +315,12 @@ def report(arguments: argparse.Namespace) -> None:
 
 def browse(arguments: argparse.Namespace) -> None:
     """Write a scale's runs into one folder, to view them in the terminal with `wandb leet`."""
-    from unlocked.tracking import sync
-
     folder = sync.browse(read_any_sources(arguments))
     print(f"{len([*folder.glob('[!.]*')])} runs in {folder}; curves in the terminal: wandb leet {folder}")
 
 
 def bench(arguments: argparse.Namespace) -> int:
     """Measure the speed of this code relative to a baseline: gossip, processes or forward_gradient."""
-    from unlocked.workflow.benchmarks import build_command
-
     if arguments.width != 1 and arguments.name != "forward_gradient":
         raise SettingError("--width", arguments.width, "is for the benchmark forward_gradient: leave it out")
     words = build_command(arguments.name, arguments.turns, arguments.width)
@@ -359,39 +329,32 @@ def bench(arguments: argparse.Namespace) -> int:
 
 def costs(arguments: argparse.Namespace) -> None:
     """List what each figure and table of a scale cost, from Snakemake's benchmark files or the table of runs."""
-    from unlocked.report import costs
-
     sources = read_sources(arguments)
     shipped = sources.frames.runs.empty and not sources.runs.runs.empty
     kept = shipped and note_kept(sources, sources.table_of_runs)
-    table = costs.tabulate_from_runs(sources) if kept else costs.tabulate_costs(sources.plan, sources.results)
-    print(table.to_json(orient="index", indent=1) if arguments.json else costs.as_markdown(table))
+    table = (
+        cost_tables.tabulate_from_runs(sources) if kept else cost_tables.tabulate_costs(sources.plan, sources.results)
+    )
+    print(table.to_json(orient="index", indent=1) if arguments.json else cost_tables.as_markdown(table))
 
 
 def doctor(arguments: argparse.Namespace) -> None:
     """Show what this machine can run, what is missing, and how long each scale would take here."""
-    from unlocked.workflow import doctor
-
-    findings = doctor.build_report(arguments.root, arguments.results)
-    print(json.dumps(findings, indent=1) if arguments.json else doctor.as_text(findings))
+    findings = examination.build_report(arguments.root, arguments.results)
+    print(json.dumps(findings, indent=1) if arguments.json else examination.as_text(findings))
 
 
 def docs(arguments: argparse.Namespace) -> None:
     """Check that the results in README and docs match the shipped ones, or update them."""
-    from unlocked.report import docs
-
     sources = read_sources(arguments)
     if arguments.write:
-        print(*docs.update_files(sources), sep="\n")
-    elif old := docs.list_stale(sources):
+        print(*manual.update_files(sources), sep="\n")
+    elif old := manual.list_stale(sources):
         raise DataError(f"stale: {', '.join(map(str, old))}; renew: unlocked docs --write")
 
 
 def settings(arguments: argparse.Namespace) -> None:
     """List all settings."""
-    from unlocked.items.output import write_text
-    from unlocked.workflow import commands_docs, settings_docs
-
     page = settings_docs.render_page()
     print(write_text(paths.writable_path(settings_docs.PAGE), page) if arguments.write else page)
     if arguments.write:
@@ -509,8 +472,6 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
         return 2, hint
     if explained := error if isinstance(error, EXPLAINED_ERRORS) else to_storage_error(error, place):
         return 2, str(explained)
-    from unlocked.plugins import explain_error
-
     if line := explain_error(error):
         return 2, line
     traceback.print_exc()
@@ -520,13 +481,11 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
     if arguments is None:  # called as a program
-        paths.use_utf8()
         os.environ["MPLBACKEND"] = "agg"  # a notebook passes on its own, which this environment may lack
+        warnings.filterwarnings("ignore", "`torch.jit.script`", FutureWarning)  # of torch's own forward mode
     parsed = parser().parse_args(arguments)
     paths.find_home()
     if arguments is None:  # a program that calls `main` keeps its allocator as it is
-        from unlocked.training import allocator
-
         allocator.collect_seldom()
         if parsed.action is train:
             allocator.keep_freed_memory()

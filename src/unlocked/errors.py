@@ -1,7 +1,5 @@
 """Errors that the user can fix. The command line prints them as a single line without a traceback."""
 
-from __future__ import annotations
-
 import difflib
 import errno
 import os

@@ -1,7 +1,5 @@
 """Finds out whether torchrun or Slurm started this process, and its rank, from environment variables."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass

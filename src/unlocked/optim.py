@@ -4,8 +4,6 @@ Gossip needs the step separately from its application, because the same step cha
 auxiliary variable. Most functions therefore take flat vectors, of one worker (d,) or of several (k, d).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

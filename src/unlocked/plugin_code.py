@@ -5,8 +5,6 @@ through the user's own modules. So are the files that it reads and its environme
 names. Of installed libraries only the names count.
 """
 
-from __future__ import annotations
-
 import dis
 import functools
 import hashlib
@@ -19,7 +17,7 @@ import site
 import sys
 import sysconfig
 from collections.abc import Iterator, Mapping
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, FunctionType, LazyImportType, ModuleType
 from typing import Any
 
 from unlocked import registry
@@ -54,10 +52,22 @@ def list_instructions(code: CodeType) -> Iterator[tuple[str, Any]]:
     for instruction in dis.get_instructions(code):
         if isinstance(instruction.argval, CodeType):
             yield from list_instructions(instruction.argval)
-        elif instruction.opcode in dis.hasconst:  # Python 3.11 does not look up the names of keyword arguments
-            yield instruction.opname, code.co_consts[instruction.arg or 0]
         elif instruction.opname != "NOP":
             yield instruction.opname, instruction.argval
+
+
+def resolve_import(value: Any) -> Any:
+    """Return what a `lazy import` stands for, and any other value as it is."""
+    return value.resolve() if isinstance(value, LazyImportType) else value
+
+
+def list_members(value: Any) -> dict[str, Any]:
+    """Return the variables of an object or class, and those special methods that its author has written."""
+    return {
+        name: part
+        for name, part in getattr(value, "__dict__", {}).items()
+        if name[:2] != "__" or (inspect.isfunction(part) and name != "__annotate_func__")
+    }
 
 
 def is_library(module: str | None, file: str) -> bool:
@@ -112,10 +122,8 @@ class _Serialiser:
             wrapped = getattr(value, "__wrapped__", None)  # by a decorator such as `torch.no_grad`
             return module, value.__qualname__, wrapped
         if isinstance(value, type):
-            members = {name: part for name, part in vars(value).items() if name not in (*_DISPLAY_FIELDS, "_abc_impl")}
-            return value.__bases__, {
-                name: part for name, part in members.items() if name[:2] != "__" or inspect.isfunction(part)
-            }
+            ignored = (*_DISPLAY_FIELDS, "_abc_impl")
+            return value.__bases__, {name: part for name, part in list_members(value).items() if name not in ignored}
         code = value.__code__
         instructions = tuple(list_instructions(code))
         names = [name for operation, name in instructions if isinstance(name, str)]
@@ -128,6 +136,7 @@ class _Serialiser:
             name for operation, name in instructions if operation == "LOAD_GLOBAL"
         ):
             used += [part for name, part in value.__globals__.items() if not name.startswith("__")]
+        used = [*map(resolve_import, used)]
         used += [*_read_files_and_environment(names, [*used, *(value.__defaults__ or ())])]
         members_used = tuple(self._select_members(part, names) for part in used)
         return instructions, value.__defaults__, value.__kwdefaults__, vars(value), members_used
@@ -137,7 +146,7 @@ class _Serialiser:
         if not isinstance(value, ModuleType) or self._is_library(value.__name__):
             return value
         used_names = [name for name in vars(value) if not name.startswith("__")] if "getattr" in names else names
-        members = {name: vars(value)[name] for name in used_names if name in vars(value)}
+        members = {name: getattr(value, name) for name in used_names if name in vars(value)}
         return {
             name: self._select_members(part, [n for n in names if n not in (name, "getattr")])
             for name, part in members.items()
@@ -151,6 +160,8 @@ class _Serialiser:
             return type(value), *(value.items() if isinstance(value, Mapping) else value)
         if isinstance(value, property):
             return value.fget, value.fset
+        if isinstance(value, (functools.partial, functools.partialmethod)):
+            return value.func, value.args, value.keywords
         if hasattr(value, "__wrapped__"):  # static methods, cached functions
             return (value.__wrapped__,)
         if hasattr(value, "tolist"):  # tensors and arrays

@@ -1,15 +1,13 @@
 """Imports the files and modules that the setting `plugins` names, and says where one of them has failed."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import os
 import re
 import sys
 import traceback
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
-from types import ModuleType
 
 from unlocked import registry
 from unlocked.errors import SettingError, format_with_type
@@ -52,7 +50,8 @@ def _run_file(path: Path) -> None:
         return
     if name in sys.modules or getattr(importlib.util.find_spec(name), "origin", str(path)) != str(path):
         name = f"_plugin_{len(LOADED)}_{name}"
-    module = sys.modules[name] = ModuleType(name)
+    spec = ModuleSpec(name, SourceFileLoader(name, str(path)), origin=str(path))
+    module = sys.modules[name] = importlib.util.module_from_spec(spec)
     module.__file__ = str(path)
     try:
         exec(compile(path.read_bytes(), path, "exec", dont_inherit=True), vars(module))

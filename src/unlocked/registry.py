@@ -4,8 +4,6 @@
 `SettingError` that names the kind, the name and the first problem.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 import re
@@ -15,6 +13,7 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
+from unlocked._utils.signatures import read_signature
 from unlocked.errors import SettingError
 
 # The setting that names an entry, its kind, and the module and name of its registry
@@ -57,7 +56,7 @@ def check_function(kind: str, function: Callable[..., Any], taken: Container[str
 
     Unused parameters may begin with an underscore.
     """
-    names = tuple(parameter.lstrip("_") for parameter in inspect.signature(function).parameters)
+    names = tuple(parameter.lstrip("_") for parameter in read_signature(function).parameters)
     check(
         kind,
         function.__name__,

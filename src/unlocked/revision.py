@@ -6,8 +6,6 @@ each file that trains. A file with another checksum was edited by the user, and 
 `r0-1a2b3c4d5e6f7a8b`. So does the code of the plugins that the run uses.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 from collections.abc import Callable, Mapping, Sequence

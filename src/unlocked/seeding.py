@@ -5,11 +5,10 @@ draw the same numbers for the same purpose, whatever else differs between them: 
 order and the same events (common random numbers).
 """
 
-from __future__ import annotations
-
 import zlib
 
 import numpy as np
+lazy import torch
 
 
 def sequence(seed: int, *names: str | int) -> np.random.SeedSequence:
@@ -31,6 +30,5 @@ def integer(seed: int, *names: str | int) -> int:
 
 def deterministic_kernels() -> None:
     """Make torch's results bit-identical between runs, in this process. Torch warns where it cannot."""
-    import torch
-
-    torch.set_deterministic_debug_mode("warn")  # `use_deterministic_algorithms` takes a second: it imports the compiler
+    # `use_deterministic_algorithms` takes a second: it imports the compiler.
+    torch._C._set_deterministic_algorithms(True, warn_only=True)

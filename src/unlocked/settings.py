@@ -5,8 +5,6 @@ against its type and its rule; then the method `check` tests conditions that inv
 raises a `SettingError`. Settings are only checked here, so other code can rely on valid values of the declared types.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import math
@@ -15,11 +13,10 @@ import types
 import typing
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from unlocked.errors import IdleSetting, SettingError, choose
 
-S = TypeVar("S", bound="Settings")
 Names = Iterable[str] | Callable[[], Iterable[str]]  # a function if names can be registered later
 
 
@@ -92,7 +89,7 @@ class Settings:
         """Return a setting by its dotted name, or `default` if there is none."""
         try:
             return self[name]
-        except (AttributeError, KeyError):
+        except AttributeError, KeyError:
             return default
 
     def check(self) -> None:
@@ -216,7 +213,7 @@ def _read_spec(field: dataclasses.Field[Any], hint: Any) -> Spec:
     return Spec(field.name, hint, optional, many, field.default, field.metadata.get("rule", Rule()))
 
 
-def build(cls: type[S], values: Mapping[str, Any]) -> S:
+def build[S: Settings](cls: type[S], values: Mapping[str, Any]) -> S:
     """Create settings from nested plain values, with defaults for missing ones.
 
     Raises `SettingError` with the dotted path of the first unknown or invalid setting.

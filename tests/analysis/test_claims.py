@@ -1,7 +1,5 @@
 """Tests claims: every statistic and verdict on synthetic runs, the columns of verdicts, and the table and figure."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Tests the verdicts by the papers' own numbers: on invented cells, on the real ones, and as they were shipped."""
 
-from __future__ import annotations
-
 import math
 import os
 from dataclasses import replace

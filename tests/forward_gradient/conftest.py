@@ -1,7 +1,5 @@
 """Shared parts of the tests of forward gradients: the golden file and its net, small nets, and comparisons."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

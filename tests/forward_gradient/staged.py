@@ -264,14 +264,14 @@ def use_as_module():
             nn.init.normal_(parameter)
         earlier.guess_states.states[0]["steps"] = 100
         stage.load_state_dict(earlier.state_dict())
-        assert all(map(torch.equal, stage.parameters(), earlier.parameters()))
+        assert all(map(torch.equal, stage.parameters(), earlier.parameters(), strict=True))
         twin = copy.deepcopy(stage)
         train(twin, 1)
-        assert all(map(torch.equal, stage.parameters(), earlier.parameters()))
+        assert all(map(torch.equal, stage.parameters(), earlier.parameters(), strict=True))
         twin.noise = None  # a local function
         torch.save(twin, file := io.BytesIO())
         stage.load_state_dict(torch.load(io.BytesIO(file.getvalue()), weights_only=False).state_dict())
-        assert all(map(torch.equal, stage.parameters(), twin.parameters()))
+        assert all(map(torch.equal, stage.parameters(), twin.parameters(), strict=True))
         assert {*dict(stage.named_parameters())} <= {*stage.state_dict()}
         return [*stage.state_dict()], stage.gather_state_dict()
 

@@ -1,7 +1,5 @@
 """Tests that estimated gradients arrive like those of `loss.backward()`: added up, through hooks, averaged by DDP."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the fast estimator against the simple one in `reference.py`, and backpropagation against autograd."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests identities that `estimate` must satisfy, that it has no side effects, and its errors."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

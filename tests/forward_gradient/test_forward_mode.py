@@ -1,7 +1,5 @@
 """Tests that forward mode gives the same estimates as projection, and refuses what it cannot differentiate."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 from collections import Counter

@@ -1,7 +1,5 @@
 """Tests against reference values of the released code, where that code does what its paper says."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch import nn

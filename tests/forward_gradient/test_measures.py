@@ -1,7 +1,5 @@
 """Tests the measures of an estimate."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 

@@ -1,7 +1,5 @@
 """Tests `Method`, and the guesses and targets that its names refer to, including user-defined ones."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from dataclasses import replace

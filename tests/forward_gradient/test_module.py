@@ -1,7 +1,5 @@
 """Tests `ForwardGradient`, `split` and `heads` on user-defined nets, and the examples and snippets that use them."""
 
-from __future__ import annotations
-
 import copy
 import os
 import re
@@ -50,7 +48,7 @@ def test_measures_are_those_of_the_estimate_that_follows(guess: str) -> None:
     weights = [parameter.clone() for parameter in net.parameters()]
     measured = net.measure(inputs, labels)
     assert torch.equal(torch.get_rng_state(), before)
-    assert all(map(torch.equal, net.parameters(), weights))
+    assert all(map(torch.equal, net.parameters(), weights, strict=True))
     assert net.last is None
     assert all(parameter.grad is None for parameter in net.parameters())
     net.backward(inputs, labels)

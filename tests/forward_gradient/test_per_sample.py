@@ -1,7 +1,5 @@
 """Tests operations on per-sample contributions against contributions that are computed explicitly."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """Tests forward mode on nets with random layers and attention, whose masks must be the same in all passes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

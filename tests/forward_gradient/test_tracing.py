@@ -1,7 +1,5 @@
 """Tests that nets which are no chain of modules can be cut into blocks, and that others are refused with the reason."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 import torchvision

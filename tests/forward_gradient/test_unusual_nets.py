@@ -1,7 +1,5 @@
 """Tests that unusual nets get a correct estimate, or a clear error."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from typing import Any

@@ -1,7 +1,5 @@
 """Fixtures of the gossip tests: trainings without the training loop, a process group, and float64."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

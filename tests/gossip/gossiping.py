@@ -3,8 +3,6 @@
 Each rank is a process of its own, forked from a process that has already imported torch.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import itertools

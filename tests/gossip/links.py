@@ -1,7 +1,5 @@
 """Workers in one process that behave as if each had a host of its own, with links that a test can slow down and cut."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Models that are less simple than most, and the tasks in which ranks train them with `AsyncGossip`."""
 
-from __future__ import annotations
-
 import logging
 import os
 import time

@@ -1,7 +1,5 @@
 """Tests all-reduce in virtual time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that `AsyncGossip` trains and averages whatever a torch optimiser trains, with buffers of any kind."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

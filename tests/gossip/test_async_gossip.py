@@ -1,7 +1,5 @@
 """Tests of `AsyncGossip` with real processes: means, dynamics, lost workers, checkpoints, refused settings."""
 
-from __future__ import annotations
-
 import math
 import random
 import re

@@ -1,7 +1,5 @@
 """Tests of the pairing by availability: its guarantees on workers, edges and debts, and the resulting rates."""
 
-from __future__ import annotations
-
 import itertools
 
 import networkx as nx

@@ -1,7 +1,5 @@
 """Tests the time model: distributions of gradient times, slow workers, times of messages and synchronous steps."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the rounding of vectors to a few bits per entry."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

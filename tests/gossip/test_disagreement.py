@@ -1,7 +1,5 @@
 """Tests the measured cost of disagreement between workers against second differences of a smooth loss."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the building blocks of gossip between processes: vectors, averagings, messages and the key."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import socket

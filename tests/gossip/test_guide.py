@@ -3,8 +3,6 @@
 `test_frameworks.py` runs those for frameworks.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests two habits of training loops: gradient scalers that skip steps, and an evaluation with other weights."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 

@@ -1,7 +1,5 @@
 """Tests means over workers: the service's decisions, at times that the test sets, and the reduction along a chain."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
@@ -116,9 +114,8 @@ def test_all_are_told_if_the_transfers_keep_failing() -> None:
         scene.reply("shown", range(3))
         scene.reply("done", [2])
         scene.reply("broken", [1])
-    assert scene.verdicts() == dict.fromkeys(
-        range(3), Verdict("the transfers for the mean have failed (worker 1: cut)")
-    )
+    failures = {rank: verdict.failure for rank, verdict in scene.verdicts().items()}
+    assert failures == dict.fromkeys(range(3), "the transfers for the mean have failed (worker 1: cut)")
 
 
 @pytest.mark.parametrize("back", [True, False])

@@ -1,7 +1,5 @@
 """Tests the update of A²CiD²: constants and mixing against stored reference values, invariants, and both dynamics."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

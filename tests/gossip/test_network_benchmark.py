@@ -1,7 +1,5 @@
 """Tests `benchmarks/network.py`: its page follows from the recorded runs, and its hosts can be made."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

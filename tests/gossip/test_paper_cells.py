@@ -1,7 +1,5 @@
 """Tests the settings of the paper's tables for a few gradients: its networks and image sizes, on random images."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Tests the effect of the momentum on pure averaging and on a quadratic problem with 64 workers on a ring."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

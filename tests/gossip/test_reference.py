@@ -1,7 +1,5 @@
 """Tests `replay`, which runs A²CiD² event by event, against trajectories of the released code, and what it refuses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

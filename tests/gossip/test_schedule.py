@@ -1,7 +1,5 @@
 """Tests the events of a run: the distributions of the Poisson clocks, levels of independent events, and cuts."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

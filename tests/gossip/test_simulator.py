@@ -1,7 +1,5 @@
 """Tests the simulator: equivalent executions, seeds, conserved sums, resumed runs, divergence and measurements."""
 
-from __future__ import annotations
-
 import io
 import itertools
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests gradients of many networks at once, and without autograd, against autograd for one network at a time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

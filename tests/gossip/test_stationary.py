@@ -1,7 +1,5 @@
 """Tests the stationary second moments against a calculation with all workers together and against the simulator."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

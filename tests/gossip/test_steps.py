@@ -1,7 +1,5 @@
 """Tests how `AsyncGossip`, alone in one process, follows changes of the model and different kinds of training loops."""
 
-from __future__ import annotations
-
 import copy
 import io
 import math

@@ -1,7 +1,5 @@
 """Tests averagings between hosts: conserved sums, slow and broken links, compression, the achieved rate."""
 
-from __future__ import annotations
-
 import math
 import random
 import socket

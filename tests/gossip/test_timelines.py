@@ -1,7 +1,5 @@
 """Tests the time lines of synchronous and asynchronous training with the same gradients."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests graphs, their rates and constants: reference values, closed forms, invariants, and what is refused."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from typing import Any

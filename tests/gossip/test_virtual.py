@@ -1,7 +1,5 @@
 """Tests `simulate`: its dynamics agree with `replay`, and invalid arguments are refused."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

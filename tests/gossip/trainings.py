@@ -1,7 +1,5 @@
 """Functions that run a training without the training loop."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

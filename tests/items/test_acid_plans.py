@@ -1,7 +1,5 @@
 """Tests the plans of the numbered tables and figures of A²CiD², also from the files of earlier releases."""
 
-from __future__ import annotations
-
 import functools
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests data frames of runs, measures and tables on small examples: selection, groups, values per run, cells."""
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 import pytest

@@ -1,7 +1,5 @@
 """Tests every table and figure of both papers on tiny real runs: files, values, and runs that diverged."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import pkgutil

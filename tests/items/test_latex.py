@@ -1,7 +1,5 @@
 """Tests that tables compile in LaTeX's `article` class and fit on the page, including those in `paper_figures`."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

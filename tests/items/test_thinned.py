@@ -1,7 +1,5 @@
 """Tests, with tiny runs, the items whose runs a scale defines itself, so that no error ends days of training."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

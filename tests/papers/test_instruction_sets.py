@@ -5,8 +5,6 @@ writes past its buffer kills the process. So each instruction set is tested in a
 as a program.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import subprocess

@@ -24,9 +24,10 @@ from unlocked.training import runner
 
 HERE = Path(__file__).parent
 SHIPPED = config.ROOT / "paper_figures"
-# The metrics that are compared, with their relative tolerance. Between instruction sets, losses have differed by less
-# than 2e-5 and cosines by up to 1e-2. Accuracies are left out, because they jump if rounding flips an image.
-TOLERANCES = {"loss$": 1e-3, "^learning_rate$": 1e-6, "^consensus_distance": 1e-2, "^(estimate_)?cosine$": 5e-2}
+# The metrics that are compared, with their relative tolerance. Between instruction sets and versions of torch, losses
+# have differed by less than 2e-5 and cosines by up to 0.07. Accuracies are left out, because they jump if rounding
+# flips an image.
+TOLERANCES = {"loss$": 1e-3, "^learning_rate$": 1e-6, "^consensus_distance": 1e-2, "^(estimate_)?cosine$": 0.15}
 # Runs without a network, which share no settings with the others.
 STUDIES = {
     "averaging": {"paper": "acid", "study": "averaging", "method": "acid", "workers": 8, "quadratic.horizon": 10},

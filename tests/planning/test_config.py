@@ -1,7 +1,5 @@
 """Tests settings: which of several sources wins, the errors for invalid values, and the run ids derived from them."""
 
-from __future__ import annotations
-
 import pickle
 import re
 import shutil
@@ -176,7 +174,8 @@ def test_broken_files_are_refused(tmp_path: Path, name: str) -> None:
         ("minutes: 1:30", "1:30"),
         ("a: &a [*a]", "aliases"),
         ("a0: &a0 [1, 1]\n" + "".join(f"a{k + 1}: &a{k + 1} [*a{k}, *a{k}]\n" for k in range(40)), "aliases"),
-        (f"a: {'[' * 100_000}{']' * 100_000}", "levels"),
+        (f"a: {'[' * 100}{']' * 100}", "levels"),
+        (f"a: {'[' * 100_000}{']' * 100_000}", "levels|nesting depth"),
         ("#" * 2_000_000, "bytes"),
     ],
     ids=lambda value: value[:20],

@@ -3,8 +3,6 @@
 They never cause a traceback, a hang, or files outside the results folder.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the plan of a scale: its runs, figures, tables and claims, overrides, estimates, and errors."""
 
-from __future__ import annotations
-
 import json
 import pkgutil
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the values published in the papers: validating their files, and showing them beside the project's own."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the resources that jobs request, and the refusal of runs that need more than the machine has."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

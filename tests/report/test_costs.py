@@ -1,7 +1,5 @@
 """Tests the table of costs: shares add up to the total, and an item alone costs all the runs that it needs."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

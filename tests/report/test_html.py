@@ -1,7 +1,5 @@
 """Tests the HTML report of fake and shipped results: it shows everything, in one file that loads nothing else."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

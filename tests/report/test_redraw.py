@@ -1,7 +1,5 @@
 """Tests that figures and tables of a shipped scale can be drawn again without training."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests the table of runs, to which a repeated run is compared bit by bit."""
 
-from __future__ import annotations
-
 import math
 import shutil
 from dataclasses import replace

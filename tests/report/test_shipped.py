@@ -1,7 +1,5 @@
 """Tests what reports show if nothing was trained: the shipped results, with durations, data and seeds."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections import Counter

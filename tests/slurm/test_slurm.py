@@ -3,8 +3,6 @@
 The tests are skipped if Slurm is not installed or cannot be started; `tests/slurm/one_node.sh check` says why.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

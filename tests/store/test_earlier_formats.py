@@ -1,7 +1,5 @@
 """Tests that files written by earlier releases can be read and used. `tests/stored` has examples of them."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from pathlib import Path

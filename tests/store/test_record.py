@@ -1,7 +1,5 @@
 """Tests run records: writing and reading, the schema, damage, validity, and tables of many records."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

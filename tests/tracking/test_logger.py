@@ -1,7 +1,5 @@
 """Tests the recorder of a run, its copy in Weights & Biases (W&B), and the flag that signals set to stop it."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import math

@@ -1,7 +1,5 @@
 """Tests that no file contains a secret: W&B's API key, or the keys that authenticate messages between processes."""
 
-from __future__ import annotations
-
 import base64
 import secrets
 import socket

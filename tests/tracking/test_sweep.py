@@ -1,7 +1,5 @@
 """Tests the configuration of the W&B sweep: its command, expanded as a W&B agent does, trains valid runs."""
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import os

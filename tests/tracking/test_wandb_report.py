@@ -1,7 +1,5 @@
 """Tests the W&B reports, their upload to a fake server, and offline runs, which W&B's own viewer must read."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import os
@@ -276,7 +274,7 @@ def test_the_first_screen(sources: Sources) -> None:
 
     spec = reports.make_overview_view(sources)._to_model().spec.model_dump_json(by_alias=True, exclude_none=True)
     own = internal.WorkspaceViewspec.model_validate_json(spec).section
-    (section,) = own.panel_bank_config.sections
+    (section,) = (section for section in own.panel_bank_config.sections if section.panels)
     drawn = [panel.config for panel in section.panels]
     assert {"consensus_distance", "test_accuracy"} <= {metric for panel in drawn for metric in panel.metrics}
     assert [(panel.group_agg, panel.group_area) for panel in drawn] == [("mean", "minmax")] * 5

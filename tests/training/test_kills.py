@@ -1,7 +1,5 @@
 """Tests that killing the workflow or its jobs with SIGKILL at random moments neither loses nor changes results."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

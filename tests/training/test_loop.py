@@ -1,7 +1,5 @@
 """Tests the training loop with a random walk instead of a network: evaluations, checkpoints, stops, divergence."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the training of runs: which ones are trained again, shared data sets, and stopped or killed trainings."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import signal

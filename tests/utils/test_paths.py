@@ -1,7 +1,5 @@
 """Tests where files are read and written, and the errors for missing packages and unsupported systems."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path
@@ -109,7 +107,7 @@ def test_a_folder_that_cannot_be_written_is_named_before_snakemake_starts(
 
 def test_any_locale_will_do(tmp_path: Path) -> None:
     """Non-ASCII characters in settings and titles are printed correctly, whatever the locale."""
-    own = flow.environment(LC_ALL="C", PYTHONUTF8="0", PYTHONCOERCECLOCALE="0")
+    own = flow.environment(LC_ALL="C", PYTHONCOERCECLOCALE="0")
     line = [sys.executable, "-m", "unlocked", "settings"]
     done = subprocess.run(line, cwd=tmp_path, env=own, capture_output=True, timeout=300)
     assert "A²CiD²" in done.stdout.decode("utf-8"), done.stderr

@@ -1,7 +1,5 @@
 """Fixtures shared by the vision tests."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from typing import Any

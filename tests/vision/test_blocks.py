@@ -1,7 +1,5 @@
 """Tests networks that are cut into blocks, and their auxiliary nets: shapes, sizes, costs and seeds."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch import nn
@@ -63,8 +61,8 @@ def test_a_seed_fixes_the_weights_and_leaves_the_global_generator(kind: str) -> 
     same = draw(1)
     other = draw(2)
     assert torch.equal(torch.get_rng_state(), kept)
-    assert all(map(torch.equal, one, same))
-    assert not any(map(torch.equal, one, other))
+    assert all(map(torch.equal, one, same, strict=True))
+    assert not any(map(torch.equal, one, other, strict=True))
     assert len({weights.flatten()[0].item() for weights in one}) == len(one)  # all layers start with different weights
 
 

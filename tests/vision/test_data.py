@@ -1,7 +1,5 @@
 """Tests the registry of data sets, and how `load` applies settings to the images of a reader."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

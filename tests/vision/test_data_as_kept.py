@@ -1,7 +1,5 @@
 """Tests copies of data sets with unusual names, folders or formats: they are read, or a one-line error says why not."""
 
-from __future__ import annotations
-
 import dataclasses
 import pickle
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests data sets as hubs ship them and people keep them: found, compared with the original, and decoded once."""
 
-from __future__ import annotations
-
 import dataclasses
 import errno
 import io

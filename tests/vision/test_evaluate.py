@@ -1,7 +1,5 @@
 """Tests that evaluation weighs samples equally and does not change the model, and that recalibration is correct."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

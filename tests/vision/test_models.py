@@ -1,7 +1,5 @@
 """Tests models: shapes, sizes, equality with torchvision's models, and seeded initialisation."""
 
-from __future__ import annotations
-
 import pytest
 import torch
 from torch import nn

@@ -1,7 +1,5 @@
 """Tests what the plan assumes about networks against the real ones: names, and costs within a factor of two."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -147,6 +147,7 @@ def test_photographs_of_200_million_pixels():
     """Only the header says so, which suffices for Pillow's refusal."""
     content = saved(PHOTO, "JPEG").replace(struct.pack(">HH", 64, 96), struct.pack(">HH", 12240, 16320))
     assert viewer.decode_to_8_bits(viewer.open_image(io.BytesIO(content)), least=128).size == (2040, 1530)
+    assert Image.MAX_IMAGE_PIXELS  # other formats are still refused
 
 
 @pytest.mark.parametrize("form", ["JPEG", "PNG", "GIF"])

@@ -1,7 +1,5 @@
 """Tests partitions: they are disjoint and complete, every worker has samples, and the seed determines them."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 from hypothesis import given, settings

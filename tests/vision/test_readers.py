@@ -1,7 +1,5 @@
 """Tests the readers of data sets on tiny files in the real formats: what they read, and the errors that they raise."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

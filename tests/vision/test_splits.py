@@ -1,7 +1,5 @@
 """Tests batches of images against a slow reference: crops, flips, normalisation, groups, and decoded files."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests `unlocked doctor`: its findings about a machine, its advice, and the estimated costs of each scale."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

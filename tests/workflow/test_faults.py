@@ -3,8 +3,6 @@
 In all cases no recorded result is lost, the next call continues, and one line says what to do.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import resource

@@ -1,7 +1,5 @@
 """Tests workflow jobs that run in forks of a preloaded process: their errors, stops and kills, and a clean end."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the profiles: what they set reaches Snakemake, and what the Slurm profile offers reaches the scheduler."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from types import SimpleNamespace

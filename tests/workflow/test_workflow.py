@@ -1,7 +1,5 @@
 """Tests the workflow as users run it: building, rebuilding after edits, invalid settings; and installation files."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -133,7 +131,7 @@ def test_it_is_a_module_of_another_workflow(rules: str, prefix: str, built: Path
 
 
 def test_editing_a_figure_redraws_and_trains_nothing(built: Path, snakemake: Snakemake) -> None:
-    with edited(built / "src/unlocked/items/style.py", "from __future__", "# edited\nfrom __future__"):
+    with edited(built / "src/unlocked/items/style.py", "import itertools", "# edited\nimport itertools"):
         assert waiting(snakemake(*TARGETS, "-n")) == {*TARGETS}
 
 
@@ -330,7 +328,7 @@ def test_versions_are_pinned() -> None:
     lines = (config.ROOT / "requirements.lock").read_text().splitlines()
     lock = [line for line in lines if line and not line.startswith("#")]
     assert all(re.match(r"[\w.-]+==[\w.]+( ;.*)?$", line) for line in lock)
-    assert {"torch==2.14.1", "torchvision==0.29.1"} <= set(lock)
+    assert {"torch==2.16.0", "torchvision==0.29.2"} <= set(lock)
     conda = yaml.safe_load((config.ROOT / "environment.yml").read_text())["dependencies"]
     assert [sorted(part["pip"]) for part in conda if isinstance(part, dict)] == [sorted(lock)]
 

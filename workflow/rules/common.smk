@@ -59,7 +59,6 @@ TRAIN = workflow.modifier.modify_rulename("train")  # a workflow that imports th
 os.environ.update(
     PYTHONPATH=os.pathsep.join([str(paths.PACKAGE.parent), os.environ.get("PYTHONPATH", "")]),
     PATH=os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")]),
-    PYTHONUTF8="1",  # whatever the locale
     MPLBACKEND="agg",  # a notebook passes on its own
 )
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise each job would compile its imports again

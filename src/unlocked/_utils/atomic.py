@@ -1,7 +1,5 @@
 """Writes files atomically."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

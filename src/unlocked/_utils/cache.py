@@ -1,7 +1,5 @@
 """Locates the user's cache. Everything in it can be recreated, so it may be deleted at any time."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Prints messages for the user."""
 
-from __future__ import annotations
-
 import sys
 
 

@@ -1,7 +1,5 @@
 """Reads CSV files in UTF-8, as we write them or as spreadsheets save them. All cells are returned as text."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator, Sequence
 from pathlib import Path

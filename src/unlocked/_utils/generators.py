@@ -1,7 +1,5 @@
 """The global random generators of torch on any device, of NumPy and of Python."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager

@@ -7,15 +7,12 @@ then on.
 Uses only the standard library, because `reproduce.py` and the Snakefile import it before the environment exists.
 """
 
-from __future__ import annotations
-
-import codecs
 import json
-import locale
 import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+lazy from importlib import metadata
 
 PACKAGE = Path(__file__).resolve().parents[1]
 HOME = Path(".snakemake") / "home"  # for users without a writable home
@@ -52,17 +49,6 @@ def current_path(path: Path) -> Path:
     return writable_path(path) if writable_path(path).exists() else path
 
 
-def use_utf8() -> None:
-    """Use Python's UTF-8 mode in this program and its child processes, whatever the locale.
-
-    Restarts the program if the locale has another encoding.
-    """
-    os.environ["PYTHONUTF8"] = "1"
-    if codecs.lookup(locale.getpreferredencoding()).name != "utf-8":
-        sys.stdout.flush()
-        os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
-
-
 def find_home() -> None:
     """Redirect caches to the current folder if the user has no writable home, as in some containers.
 
@@ -87,8 +73,6 @@ def unwritable_message(words: Sequence[str]) -> str | None:
 
 def installed_commit() -> str | None:
     """Return the commit from which pip installed this package, or None if it was not installed from a repository."""
-    from importlib import metadata  # imported here because it is slow
-
     try:
         origin = metadata.distribution("unlocked").read_text("direct_url.json")
     except metadata.PackageNotFoundError:

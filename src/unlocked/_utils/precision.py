@@ -3,8 +3,6 @@
 Most of the error of autocast arises in the forward pass, while most of a step's work is in its backward passes.
 """
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Formats durations, sizes, counts and lists for people. Imports little, because every command that prints uses it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from fractions import Fraction
 

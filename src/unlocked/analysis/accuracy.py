@@ -1,7 +1,5 @@
 """Judges one run at a paper's own setting by the accuracy that the paper prints for it."""
 
-from __future__ import annotations
-
 from unlocked.items.cell import TableCell
 
 DEVIATIONS = 3

@@ -8,8 +8,6 @@ are tested without this correction and do not affect the claim's verdict.
 Each part is judged a second time, by the numbers that the paper prints (`printed`).
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterable, Mapping

@@ -6,8 +6,6 @@ it is a ratio, which rules out a t test. Then a sign test counts the seeds on ea
 run counts against its method.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ The table has two estimates for each part:
 - if the part has a margin, to show that there is no difference, assuming that there is none.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ Cells of different experiments are no sample of anything, so there is no interva
 of cells has to lie in the claimed range, on each data set.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -5,23 +5,21 @@ Runs with the same seed share initialisation, batches and events. So an effect i
 its method loses every comparison for that seed.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
-import inspect
 import itertools
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import networkx as nx
 import numpy as np
 import pandas as pd
 import scipy
 
+from unlocked._utils.signatures import read_signature
 from unlocked._utils.units import plural
 from unlocked.analysis.inference import CONFIDENCE, Effect, Undefined, summarise
 from unlocked.errors import SettingError, choose
@@ -41,8 +39,6 @@ from unlocked.settings import build, flatten
 SLACK = 1.02  # factor on the lowest loss that both of two runs reach
 ROUNDING = 1e-12  # least error of a fit: an exact power has none, by which a t test could not divide
 Settings = Mapping[str, Any]  # values by dotted name
-Key = TypeVar("Key")
-Function = TypeVar("Function", bound=Callable[..., Any])
 _minutes = functools.cache(cluster.compute_minutes)
 
 
@@ -146,7 +142,9 @@ def _measure_run(run: Frames, measure: str) -> float:
 STATISTICS: dict[str, Callable[..., Effect]] = {}
 
 
-def statistic(*, paired: bool = True, log: bool = False) -> Callable[[Function], Function]:
+def statistic[Function: Callable[..., Any]](
+    *, paired: bool = True, log: bool = False
+) -> Callable[[Function], Function]:
     """Register a function as a statistic that claims can use by its name.
 
     Args:
@@ -160,7 +158,7 @@ def statistic(*, paired: bool = True, log: bool = False) -> Callable[[Function],
     """
 
     def register(function: Function) -> Function:
-        _, *arguments = inspect.signature(function).parameters or [""]
+        _, *arguments = read_signature(function).parameters or [""]
         name = check_function("statistic", function, STATISTICS, ("evidence", *arguments))
         of_all = functools.update_wrapper(partial(summarise_over_seeds, function, log), function)
         STATISTICS[name] = of_all if paired else function
@@ -203,7 +201,7 @@ def measure_effect(name: str, evidence: Evidence, arguments: Settings) -> Effect
     """Return the effect of a registered statistic. Raises `SettingError` if the name or the arguments are wrong."""
     chosen = STATISTICS[choose("claim: statistic", name, STATISTICS)]
     try:
-        inspect.signature(chosen).bind(evidence, **arguments)
+        read_signature(chosen).bind(evidence, **arguments)
     except TypeError as error:
         raise SettingError(f"claim: arguments of {name}", dict(arguments), str(error)) from None
     return chosen(evidence, **arguments)
@@ -259,7 +257,7 @@ def difference(evidence: Evidence, *, measure: str, of: Settings, to: Settings, 
     return evidence.value(measure, of) - evidence.value(against or measure, to)
 
 
-def find_pairs(
+def find_pairs[Key](
     experiments: Mapping[Key, Settings],
     *,
     over: Sequence[str] = (),

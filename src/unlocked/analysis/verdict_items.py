@@ -1,7 +1,5 @@
 """Draws the table of verdicts on the claims of all papers, and the figure that compares effects with thresholds."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 

@@ -3,8 +3,6 @@
 They are accumulated in `.grad`, parameter hooks are called once, and DistributedDataParallel averages them.
 """
 
-from __future__ import annotations
-
 import functools
 import gc
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Makes gradient checkpointing work with estimates, which take several backward passes through a block."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

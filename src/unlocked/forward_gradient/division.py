@@ -1,7 +1,5 @@
 """Checks that stages hold a net once and in order, and that nothing but their messages connects them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import combinations, pairwise

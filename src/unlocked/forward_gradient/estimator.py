@@ -15,8 +15,6 @@ as its estimate is made.
 `reference.estimate` is the same estimator in its simplest form.
 """
 
-from __future__ import annotations
-
 import functools
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -6,8 +6,6 @@ of all samples' losses, but this is only correct if samples do not interact. If 
 tangent, which is N times the work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any

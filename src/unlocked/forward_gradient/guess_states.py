@@ -1,7 +1,5 @@
 """What a guess remembers from step to step."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

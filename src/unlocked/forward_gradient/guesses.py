@@ -14,18 +14,18 @@ A new guess only has to be registered:
                    trains_heads=True))
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+lazy import torch
+
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient.targets import add_label_and_colour, list_common_checks
 from unlocked.registry import check
+lazy from unlocked.vision.models import fresh_weights, reinitialise_
 
-if TYPE_CHECKING:
-    import torch
+if TYPE_CHECKING:  # `dataclass` would carry out a lazy import
     from torch import Tensor, nn
 
 Draw = Callable[[Sequence[int], Any, Any], Any]  # (shape, dtype, device) -> tensor
@@ -131,8 +131,6 @@ BUILT_IN.update(GUESSES)
 
 def make_noise_sampler(distribution: str = "gaussian", generator: torch.Generator | None = None) -> Draw:
     """Return a function that draws a tensor of `distribution` from `generator`, or from torch's global one if None."""
-    import torch
-
     if choose("distribution", distribution, DISTRIBUTIONS) == "gaussian":
         return lambda shape, dtype, device: torch.randn(*shape, generator=generator, dtype=dtype, device=device)
 
@@ -151,8 +149,6 @@ def redraw_(auxiliaries: Sequence[nn.Module], seed: int | None, *names: str | in
         *names: Further parts of the seed, such as the number of the step.
         init: How the weights are initialised, see `models.reinitialise_`.
     """
-    from unlocked.vision.models import fresh_weights, reinitialise_
-
     for index, module in enumerate(list(auxiliaries)[:-1]):
         for layer in module.modules():
             if any(True for _ in layer.parameters(recurse=False)) and not hasattr(layer, "reset_parameters"):

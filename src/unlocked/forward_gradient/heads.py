@@ -1,7 +1,5 @@
 """Creates auxiliary nets for custom blocks, to fit the shapes of their outputs. Uses torch's global generator."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ layers before the part are skipped, the last of them returning the part's input,
 layer. The price is that every part embeds the batch again.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress

@@ -12,12 +12,10 @@ fused kernel for that.
 Dropout is replaced so that it draws the same mask inside and outside of derivatives.
 """
 
-from __future__ import annotations
-
 import functools
 import operator
 from collections.abc import Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 import torch
 from torch import Tensor
@@ -25,7 +23,7 @@ from torch.autograd import Function
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
-Tangent: TypeAlias = Tensor | None  # a tangent, or None if this input is constant
+type Tangent = Tensor | None  # a tangent, or None if this input is constant
 
 
 class JvpRules(TorchFunctionMode):

@@ -3,8 +3,6 @@
 Labels are (N, tokens). Those of -100, as for padding, do not count.
 """
 
-from __future__ import annotations
-
 from torch import Tensor
 from torch.nn.functional import cross_entropy, pad
 

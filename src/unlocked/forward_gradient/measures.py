@@ -3,10 +3,10 @@
 All of them follow from inner products, which a space can compute without forming its vectors.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
+from functools import reduce
+from operator import add
 
 import torch
 from torch import Tensor
@@ -132,13 +132,14 @@ class Alignment:
             return {}
         by_tensor = {name: measure_from_products(*products) for name, products in self.rows.items()}
         metrics = {
-            metric: values.nanmean() for metric, values in measure_from_products(*sum(self.rows.values())).items()
+            metric: values.nanmean()
+            for metric, values in measure_from_products(*reduce(add, self.rows.values())).items()
         }
         for name, compared in by_tensor.items() if len(by_tensor) > 1 else ():
             metrics |= {f"{metric}/{name}": compared[metric].nanmean() for metric in ("cosine", "norm_ratio")}
             metrics[f"coefficient/{name}"] = self.coefficients[name].mean()
         if self.sums:
-            summed = measure_from_products(*sum(self.sums.values()))
+            summed = measure_from_products(*reduce(add, self.sums.values()))
             metrics |= {f"summed_{metric}": values.squeeze() for metric, values in summed.items()}
         coefficients = torch.cat([value.flatten() for value in self.coefficients.values()])
         metrics["coefficient"] = coefficients.mean()

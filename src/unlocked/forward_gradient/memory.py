@@ -1,7 +1,5 @@
 """Measures the peak memory of a computation. On a CPU it counts tensors, so that every run gives the same number."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from typing import Any

@@ -9,8 +9,6 @@ stage notes there whom it was waiting for. Following these notes leads every sta
 failure.
 """
 
-from __future__ import annotations
-
 import io
 import time
 from collections import defaultdict, deque

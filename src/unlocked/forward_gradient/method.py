@@ -1,7 +1,5 @@
 """`Method` describes a gradient estimator by its target, guess, space and options."""
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass, field
 
 from unlocked.errors import SettingError, choose

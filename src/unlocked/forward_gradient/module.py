@@ -3,8 +3,6 @@
 `split` cuts a net into the blocks that it needs, and `heads` creates auxiliary nets for them.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import operator

@@ -1,7 +1,5 @@
 """What the parts that `split` returns have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Self

@@ -4,8 +4,6 @@ The input of every block is a leaf of the block's own autograd graph, so gradien
 passed on to the previous block.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field

@@ -16,8 +16,6 @@ This is the Gram trick of "ghost norms" (Goodfellow 2015; Li et al. 2022), here 
 more than forming the contributions, they are formed for a few samples at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 

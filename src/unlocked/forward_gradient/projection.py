@@ -1,7 +1,5 @@
 """The projection of a target onto a guess, and the tensor operations that it consists of."""
 
-from __future__ import annotations
-
 import torch
 from torch import Tensor
 

@@ -6,8 +6,6 @@ differs, another path is recorded. Random numbers, new tensors, `no_grad`, autoc
 which torch.fx would fix at one value or leave out.
 """
 
-from __future__ import annotations
-
 import inspect
 import operator
 import random
@@ -149,7 +147,8 @@ def _restoring_state(modules: Sequence[nn.Module]) -> Iterator[list[str]]:
         lost += [f"sets self.{name}" for name, value in vars(module).items() if before.get(name, lost) is not value]
         vars(module).clear()
         vars(module).update(before)
-    if random.getstate() != states[0] or not all(map(np.array_equal, numpy_generator.get_state(), states[1])):
+    pairs: Iterator[tuple[Any, Any]] = zip(numpy_generator.get_state(), states[1], strict=True)
+    if random.getstate() != states[0] or not all(np.array_equal(*pair) for pair in pairs):
         lost.append("draws new random numbers outside torch")
         random.setstate(states[0])
         numpy_generator.set_state(states[1])

@@ -3,8 +3,6 @@
 It uses plain autograd and loops, and forms every tensor. It has no measures, no mixed precision and no forward mode.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """The hooks by which a `Stage` exchanges activations and tangents with other processes during an estimate."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from torch import Tensor

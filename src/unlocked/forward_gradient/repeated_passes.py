@@ -1,7 +1,5 @@
 """Makes modules compute the same in every forward pass, since forward mode runs them several times per estimate."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any

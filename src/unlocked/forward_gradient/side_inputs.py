@@ -4,9 +4,6 @@ Each goes to the blocks and auxiliary nets whose `forward` has a parameter of it
 members. Hooks pass them, so that the estimator only sees modules of one tensor.
 """
 
-from __future__ import annotations
-
-import inspect
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -15,6 +12,7 @@ from typing import Any
 from torch import Tensor, nn
 from torch.utils._pytree import tree_leaves
 
+from unlocked._utils.signatures import read_signature
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.parts import ModelPart
 from unlocked.vision.predsim import Predsim
@@ -81,7 +79,7 @@ def _find_receivers(modules: Iterable[nn.Module | None]) -> dict[nn.Module, list
         if module is None or (isinstance(module, ModelPart) and module.index):  # the first part hands them on
             continue
         forward = module.shared.model.forward if isinstance(module, ModelPart) else module.forward
-        parameters = [*inspect.signature(forward).parameters.values()][1:]
+        parameters = [*read_signature(forward).parameters.values()][1:]
         if names := [ANY if parameter.kind is parameter.VAR_KEYWORD else parameter.name for parameter in parameters]:
             receivers[module] = names
         elif isinstance(module, (nn.Sequential, nn.ModuleList, Predsim)):

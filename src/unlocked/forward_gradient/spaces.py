@@ -4,10 +4,8 @@ A space converts a gradient at the block's output into vectors, keyed by name, a
 gradients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
@@ -29,7 +27,7 @@ from unlocked.forward_gradient.passes import (
 from unlocked.forward_gradient.per_sample import Contributions, Use, explain_unsupported, has_closed_form
 from unlocked.forward_gradient.projection import scale
 
-Vector: TypeAlias = Any  # target or guess for one tensor of a space: a tensor, or `Contributions`
+type Vector = Any  # target or guess for one tensor of a space: a tensor, or `Contributions`
 
 
 class Perturbation(NamedTuple):

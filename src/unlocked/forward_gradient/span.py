@@ -5,8 +5,6 @@ B are the principal directions of G, an orthonormal basis of its span. They foll
 matrices of G, which is much faster than a singular value decomposition if features far outnumber samples.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import torch

@@ -1,7 +1,5 @@
 """`split` cuts a model into blocks and a classifier."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """`Stage` trains some blocks of a net in a process of their own, without a backward pass between processes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 

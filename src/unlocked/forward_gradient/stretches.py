@@ -1,7 +1,5 @@
 """Divides a recorded path through a `forward` into stretches, and finds the one tensor that enters each."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
@@ -48,7 +46,7 @@ class Path:
         self._readers: dict[fx.Node, list[fx.Node]] = {node: [] for node in self.nodes}
         for node in self.nodes[1:]:
             self._add_dependencies(node)
-        self.entering = [0, *map(self._find_block_input, starts, cuts)]
+        self.entering = [0, *map(self._find_block_input, starts, cuts, strict=True)]
         self.last_read: dict[int, list[int]] = {}
         # after a question, another path may be taken, with other readers
         last_question = max((place for node, place in self.places.items() if "answer" in node.meta), default=0)

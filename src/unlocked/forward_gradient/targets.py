@@ -6,8 +6,6 @@
   this is the global target.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -15,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from unlocked.registry import check, set_look
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # `dataclass` would carry out a lazy import
     from torch import Tensor
 
 

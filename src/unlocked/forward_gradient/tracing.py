@@ -5,9 +5,6 @@ else a later part reads needs no gradient, such as sizes and masks, and is hande
 parameters alone is computed again.
 """
 
-from __future__ import annotations
-
-import inspect
 import operator
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -19,6 +16,7 @@ import torch
 from torch import Tensor, fx, nn
 from torch.utils.checkpoint import checkpoint
 
+from unlocked._utils.signatures import read_signature
 from unlocked.errors import SettingError, choose, format_with_type
 from unlocked.forward_gradient import recording, stretches
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
@@ -71,7 +69,7 @@ def cut(model: nn.Module, at: Sequence[int | str]) -> list[nn.Module]:
 
 def _list_required(model: nn.Module) -> tuple[str, ...]:
     """Return the names of the side inputs without which a model cannot be called."""
-    parameters = [*inspect.signature(model.forward).parameters.values()][1:]
+    parameters = [*read_signature(model.forward).parameters.values()][1:]
     by_name = [
         parameter
         for parameter in parameters

@@ -5,8 +5,6 @@ durations from its own random generator, which depends only on the seed and the 
 get the same fast and slow gradients. To add a distribution of durations, write a function with the decorator `law`.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from collections.abc import Callable, Iterator

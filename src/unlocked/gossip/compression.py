@@ -8,8 +8,6 @@ left out stays in the difference and is sent the next time.
 Decoding uses only single multiplications and additions of NumPy, which give the same bits on every machine.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -7,8 +7,6 @@ workers differ in directions in which the loss is curved, and little if it is fl
 leaves out the curvature of the network itself.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable, Iterable, Sequence
 

@@ -1,7 +1,5 @@
 """Gradients of users' networks, about which nothing is assumed: each worker has a module of its own."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 
@@ -21,7 +19,8 @@ class Modules(Networks):
     def __init__(
         self, model: nn.Module, data: Dataset, streams: Streams, vectors: Tensor, *arguments: Any, **options: Any
     ) -> None:
-        super().__init__(model, data, streams, vectors, *arguments, **options | {"written_out": False})
+        options["written_out"] = False
+        super().__init__(model, data, streams, vectors, *arguments, **options)
         self._modules = [copy_module(self.model) for _ in vectors]
         for module, row in zip(self._modules, vectors, strict=True):
             bind(module, row)

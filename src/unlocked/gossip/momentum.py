@@ -8,8 +8,6 @@ towards consensus and pulls `x` along.
 The functions work in place, on one worker's vector (d,) or on a stack of them (k, d), as torch tensors or NumPy arrays.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Any

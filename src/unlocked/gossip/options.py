@@ -1,12 +1,10 @@
 """A gossip rule's own settings: the keyword arguments of its constructor that have a default."""
 
-from __future__ import annotations
-
-import inspect
 import json
 from collections.abc import Iterable
 from typing import Any
 
+from unlocked._utils.signatures import read_signature
 from unlocked.errors import SettingError
 from unlocked.gossip.rules import RULES
 from unlocked.settings import Rule, Spec
@@ -14,7 +12,7 @@ from unlocked.settings import Rule, Spec
 
 def parse_options(rule: str, options: Iterable[str]) -> dict[str, Any]:
     """Return the arguments that texts like `beta=0.5` stand for. Each must have the type of its default."""
-    parameters = [*inspect.signature(RULES[rule]).parameters.values()][4:]
+    parameters = [*read_signature(RULES[rule]).parameters.values()][4:]
     defaults = {
         parameter.name: parameter.default for parameter in parameters if parameter.default is not parameter.empty
     }

@@ -1,7 +1,5 @@
 """A quadratic problem that shows the effect of gossip and its momentum without a neural network."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from torch import Tensor

@@ -6,8 +6,6 @@ Worker i has parameters `x[i]` and an auxiliary variable `x_tilde[i]`, both as o
 the mixing for the time since then (`mix`), then a gradient step or an averaging with a peer.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 from typing import Any

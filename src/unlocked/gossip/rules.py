@@ -4,19 +4,15 @@ A registered rule is a value of the setting `method`, and trains in the simulato
 here as rules, to be read and subclassed; their runs use `Engine`, which does the same for many workers at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import networkx as nx
+lazy from torch import Tensor
 
 from unlocked import registry
 from unlocked.gossip import topology
 from unlocked.gossip.momentum import Constants, average_, descend_, mix_
-
-if TYPE_CHECKING:
-    from torch import Tensor
 
 RULES: dict[str, type[Rule]] = {}
 

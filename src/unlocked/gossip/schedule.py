@@ -5,8 +5,6 @@ on the method, so that compared methods have the same events. The gradients do n
 in gradient times, see `clock`.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import math

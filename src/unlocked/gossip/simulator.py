@@ -5,8 +5,6 @@ executed together. The workers' vectors are the rows of three matrices: paramete
 and SGD buffers `m`. The update is that of `momentum`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 
@@ -93,7 +91,7 @@ class Engine:
         for first in range(0, len(workers), self.group_size):
             group = slice(first, first + self.group_size)
             steps = self.steps[workers[group]].tolist()
-            rates = [*map(self.sgd.rate, workers[group].tolist(), steps)]
+            rates = [*map(self.sgd.rate, workers[group].tolist(), steps, strict=True)]
             update(workers[group], steps, elapsed[group], rates, source)
         self.last[workers] = times
         self.steps[workers] += 1

@@ -8,8 +8,6 @@ This works for models that process each sample independently (no BatchNorm).
 - Stacks of other models go through `torch.func.vmap`. On CPU this is slower than a loop if there are convolutions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import torch

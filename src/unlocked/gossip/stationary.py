@@ -19,8 +19,6 @@ and w, the mean squared difference across an edge. This is exact if all workers 
 graph, hypercube, square torus). For other graphs, taking S and w as means over workers and edges is an approximation.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ regular graph, each worker then takes part in `rate` communications per unit of 
 To add a graph, write a function with the decorator `graph`. Settings, tables and figures find it in `GRAPHS`.
 """
 
-from __future__ import annotations
-
 import numbers
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Provides `simulate`, which trains many workers in one process on a custom loss, without a cluster."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import partial

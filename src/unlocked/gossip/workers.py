@@ -3,8 +3,6 @@
 Time and communication are handled elsewhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -234,7 +232,7 @@ class Networks(GradientSource):
 
     def each(self, workers: list[int], steps: list[int]) -> Iterator[tuple[Tensor, Tensor]]:
         images, labels = self.streams.batches(self.data, workers, steps)
-        return map(self.one, workers, zip(images, labels, strict=True))
+        return map(self.one, workers, zip(images, labels, strict=True), strict=True)
 
     def stacked(self, workers: list[int], steps: list[int], vectors: Tensor) -> tuple[Tensor, Tensor]:
         if len(self.stack) < len(workers):

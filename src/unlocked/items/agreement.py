@@ -3,8 +3,6 @@
 A small scale cannot reach the paper's accuracies, but it can reproduce what beats what.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """A cell of one of the papers' tables. Imports nothing large, because the workflow plans its runs from cells."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Our values beside the published ones, cell by cell: as numbers, and as a table in the paper's layout."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 

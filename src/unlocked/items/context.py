@@ -1,7 +1,5 @@
 """Defines what the function of a figure or table receives, and describes in words how the results were made."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

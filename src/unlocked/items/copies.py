@@ -1,7 +1,5 @@
 """Tells apart runs on different copies of one data set, such as CIFAR-10 and JPEG copies of it."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 
 import pandas as pd

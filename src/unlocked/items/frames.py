@@ -1,7 +1,5 @@
 """Finished runs as two tidy pandas tables, which figures, tables and claims select from, group and average."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Renders tables in LaTeX, as a float that is shrunk if it is too wide for the page, or broken over several pages."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 import unicodedata
@@ -177,7 +175,7 @@ def render(table: Table, caption: str, label: str) -> str:
         columns=format_column_spec(
             longest, table.numeric, *((share_page_width(longest), NARROW) if breaks else ("4.5cm", WIDE))
         ),
-        head=" & ".join(map(wrap_header, table.columns, table.numeric)),
+        head=" & ".join(map(wrap_header, table.columns, table.numeric, strict=True)),
         lines="\n".join(" & ".join(row) + r" \\" for row in table.emphasised(r"\textit{{{}}}", escape_text)),
         notes="\n".join(rf"\par {escape_text(note)}" for note in table.notes),
     )

@@ -3,8 +3,6 @@
 Except for `fit_exponent`, they take `Frames` and return a series indexed by run id.
 """
 
-from __future__ import annotations
-
 import numpy as np
 import pandas as pd
 

@@ -1,7 +1,5 @@
 """Names networks in captions and in the titles of figures."""
 
-from __future__ import annotations
-
 from unlocked._utils.units import format_fraction
 from unlocked.vision.networks import NETWORKS
 

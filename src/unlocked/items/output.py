@@ -3,8 +3,6 @@
 Besides the pictures or texts, there is a CSV file with their numbers and a JSON file with all that reports show.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Callable, Mapping

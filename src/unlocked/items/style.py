@@ -3,8 +3,6 @@
 It is defined in one place so that a method looks the same everywhere.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
@@ -167,8 +165,8 @@ def draw_curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *,
     if "unfinished" in data and (is_unfinished := data["unfinished"].notna()).any():
         options = {**look, **UNFINISHED, "marker": look.get("marker") or UNFINISHED["marker"]}
         for progress, rows in data.assign(x=np.asarray(x)).groupby("unfinished"):
-            label = f"{look.get('label', '_')} (unfinished: {progress})"
-            ax.plot(rows["x"], rows["mean"], **options | {"label": label})
+            options["label"] = f"{look.get('label', '_')} (unfinished: {progress})"
+            ax.plot(rows["x"], rows["mean"], **options)
         if is_unfinished.all():
             return
         x = np.asarray(x)[~is_unfinished]

@@ -1,7 +1,5 @@
 """Tables of formatted numbers. Cells are formatted once, so that Markdown, LaTeX and HTML show the same text."""
 
-from __future__ import annotations
-
 import html
 import itertools
 import re
@@ -136,7 +134,8 @@ class Table:
     def from_json(values: Mapping[str, Any]) -> Table:
         """Return a table from the values of `to_json`. It has no `numbers`."""
         fields = {key: tuple(value) if isinstance(value, list) else value for key, value in values.items()}
-        return Table(**fields | {"rows": tuple(map(tuple, values["rows"]))})
+        fields["rows"] = tuple(map(tuple, values["rows"]))
+        return Table(**fields)
 
 
 def tabulate(

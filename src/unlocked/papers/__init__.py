@@ -3,8 +3,6 @@
 The packages from `planning` up contain nothing specific to one paper; they look papers up here.
 """
 
-from __future__ import annotations
-
 from unlocked.papers.acid.paper import PAPER as ACID
 from unlocked.papers.forward_gradient.paper import PAPER as FORWARD_GRADIENT
 from unlocked.papers.run import Paper

@@ -1,7 +1,5 @@
 """Defines the interface between a paper's trainers and the training loop, and computes the steps of a run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Protocol

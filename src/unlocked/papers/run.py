@@ -4,8 +4,6 @@ Each kind of run is a subclass of `Run`. It has only the settings that affect it
 names its trainer, forms its readable name, and estimates its cost.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import hashlib
@@ -14,7 +12,7 @@ import math
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass, replace
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, Self
 
 from unlocked import registry, revision
 from unlocked.errors import SettingError
@@ -34,7 +32,6 @@ MOST = 1_000_000_000  # upper bound of integer settings without a narrower range
 OVERHEAD = {"cpu": 4.0e-4, "cuda": 4.0e-3}
 DECODING = 6.0e-3  # seconds in which one core decodes and crops a JPEG of ImageNet's usual size, 500 × 375 (measured)
 PROCESS_MB = 600  # memory of a process that has imported torch
-R = TypeVar("R", bound="Run")
 
 
 @dataclass(frozen=True)
@@ -285,7 +282,7 @@ class Run(Settings):
         """Number of processes in which the run computes."""
         return 1
 
-    def with_local_data(self: R, legacy: bool = False) -> R:
+    def with_local_data(self, legacy: bool = False) -> Self:
         """Return a copy of the run that computes epochs and cost from the images found on disk.
 
         The folder `runtime.data_root` may hold only a part of a data set. For `legacy`, see `Description`.

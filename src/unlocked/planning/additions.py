@@ -4,8 +4,6 @@
 changes after `with`. Each further `with` adds another method, and a semicolon starts another comparison.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Writes the first sentence of a caption, which says what was trained, and whether that is what the paper trained."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from unlocked._utils.units import format_fraction, join_words

@@ -4,8 +4,6 @@ The `pilot` section of a scale file names training setups (`regimes`) and method
 combination. Nothing writes such a file: new rates are tuned by a study.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -6,8 +6,6 @@ sets, if the scale asks for them), the scale's `training`, its `adjustments`, an
 point has no learning rate, the run uses the one that `configs/pilot/<scale>.yaml` has for its method, if any.
 """
 
-from __future__ import annotations
-
 import copy
 import difflib
 import functools

@@ -3,8 +3,6 @@
 A GPU can be present and unusable: its driver is older than torch's CUDA, or torch has no kernels for its generation.
 """
 
-from __future__ import annotations
-
 import os
 import re
 
@@ -45,7 +43,7 @@ def read_capability(index: int) -> tuple[int, int] | None:
     """Return the compute capability of a GPU, e.g. (8, 0), or None if CUDA does not tell it."""
     try:
         major, minor = torch.cuda.get_device_capability(index)
-    except (RuntimeError, AssertionError):  # the first computation on it reports the reason
+    except RuntimeError, AssertionError:  # the first computation on it reports the reason
         return None
     return major, minor
 

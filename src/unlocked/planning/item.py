@@ -1,7 +1,5 @@
 """A table or figure with its runs, and the part of a plan that selections of cells read."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ converted when they are read, and never changed on disk. A format newer than thi
 What trainings wrote is converted by `store.migrations`.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import re

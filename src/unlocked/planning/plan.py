@@ -6,8 +6,6 @@ default, and `Plan.including` adds others that were asked for or are found on di
 Does not import torch, because Snakemake imports this module at every start.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import re

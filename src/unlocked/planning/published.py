@@ -9,15 +9,13 @@ page), and `checked`: `no`, `yes`, or the date on which the value was compared w
 is refused, and an unchecked one is not shown. Both files can be saved by any spreadsheet program.
 """
 
-from __future__ import annotations
-
 import datetime
 import functools
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from unlocked import revision
 from unlocked._utils import csv_reader
@@ -28,9 +26,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning import migrations
 from unlocked.planning.config import CONFIGS, read_yaml
 from unlocked.settings import list_dotted_names
-
-if TYPE_CHECKING:  # imports pandas, which would slow down every start of the workflow
-    from unlocked.items.table import Table
+lazy from unlocked.items.table import NONE, OURS, PUBLISHED, Table
 
 FOLDER = CONFIGS / "published"
 COLUMNS = ("item", "row", "column", "value", "deviation", "source", "checked")
@@ -134,8 +130,6 @@ def add_published(table: Table, values: Sequence[Value]) -> Table:
     Each column for which there are values is followed by a column that shows them. If the table has that column
     already, the values replace those in it.
     """
-    from unlocked.items.table import NONE, OURS, PUBLISHED
-
     if not values:
         return table
 

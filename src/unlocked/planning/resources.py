@@ -1,16 +1,17 @@
 """Estimates the cores, memory, time and GPUs that a training job requests from a machine or scheduler."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+lazy import psutil
+
 from unlocked._utils.units import human_bytes, human_time
 from unlocked.errors import SettingError
 from unlocked.papers.run import PROCESS_MB, Run
+lazy from unlocked.planning import gpus
 
 MEMORY_MARGIN = 2.0  # factor on the estimate, which is accurate to a factor of about two
 TIME_MARGIN = 3.0
@@ -55,8 +56,6 @@ def estimate_job(runs: Sequence[Run], attempt: int = 1) -> Resources:
 
 def measure_main_memory() -> int:
     """Return how much main memory this process and its children may use, in bytes."""
-    import psutil
-
     texts = (path.read_text().strip() for path in LIMITS if path.is_file())
     return min([psutil.virtual_memory().total, *(int(text) for text in texts if text.isdigit())])
 
@@ -64,8 +63,6 @@ def measure_main_memory() -> int:
 def has_bfloat16(device: str) -> bool:
     """Return whether a device of this machine (`cpu`, `cuda`, `cuda:1`, ...) supports bfloat16 in hardware."""
     if device != "cpu":
-        from unlocked.planning import gpus  # imports torch
-
         return gpus.has_bfloat16(gpus.parse_index(device))
     return not CPU.is_file() or bool(re.search(r"\b(avx512_bf16|amx_bf16|bf16)\b", CPU.read_text()))
 
@@ -86,8 +83,6 @@ def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
     needed = cost.memory_mb * 2**20 * processes / run.processes
     force = "or --runtime force=true"
     if run.device != "cpu":
-        from unlocked.planning import gpus  # imports torch
-
         on_gpu = needed - PROCESS_MB * 2**20 * processes
         needed -= on_gpu - (run.data_set.bytes if run.data_set else 0)  # images pass through main memory
         if on_gpu > (gpu_memory := gpus.measure_memory(run.device, processes)):

@@ -1,7 +1,5 @@
 """The entries of `items.yaml` and `claims.yaml`, as typed settings: what a figure, a table or a claim needs."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

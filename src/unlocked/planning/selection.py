@@ -5,8 +5,6 @@ A word names a table, a figure or a paper, or gives a setting of the paper's exp
 selection.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable, Mapping, Sequence

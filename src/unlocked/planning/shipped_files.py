@@ -1,7 +1,5 @@
 """Finds a scale's files, shipped or built, and reads what planning needs of its table of runs without pandas."""
 
-from __future__ import annotations
-
 import functools
 import json
 import zipfile

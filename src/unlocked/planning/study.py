@@ -4,8 +4,6 @@ The plan holds the runs of every point of the tuning grid, so all ids are known 
 among them.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

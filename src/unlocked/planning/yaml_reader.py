@@ -1,7 +1,5 @@
 """Reads YAML, and refuses what it would read otherwise than its author meant, or not in reasonable time."""
 
-from __future__ import annotations
-
 import functools
 import pickle
 import re

@@ -1,7 +1,5 @@
 """Finds the runs of published accuracies at the papers' own setting, shipped or local, and judges each."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The item's own function is called again, with the added runs under the names and
 compared with. So it computes and places their values as it does the paper's, without knowing the method.
 """
 
-from __future__ import annotations
-
 import itertools
 import pkgutil
 from collections.abc import Iterable, Mapping

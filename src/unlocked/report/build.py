@@ -1,12 +1,12 @@
 """Builds an item (a figure or table) from its recorded and shipped runs: calls its function and writes its files."""
 
-from __future__ import annotations
-
 import functools
 import io
 import pkgutil
 from dataclasses import replace
 from pathlib import Path
+
+lazy from matplotlib.figure import Figure
 
 from unlocked._utils.units import plural
 from unlocked.items import output
@@ -107,8 +107,6 @@ def draw_item(item: Item, context: Context) -> output.Figure | Table:
 @functools.cache
 def preload() -> None:
     """Draw a small figure in all formats, so that forks of this process have fonts and file writers loaded."""
-    from matplotlib.figure import Figure
-
     figure = Figure()
     figure.subplots().set_title("$x_1$")
     for kind in output.METADATA:

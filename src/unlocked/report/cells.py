@@ -1,7 +1,5 @@
 """Lists cells of the papers with the published value, ours, the cost here, and the command that trains them."""
 
-from __future__ import annotations
-
 import functools
 import os
 import shlex

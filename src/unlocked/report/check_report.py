@@ -1,7 +1,5 @@
 """The result of the check against the published curves, for the terminal and for the manual."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pandas as pd

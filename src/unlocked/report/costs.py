@@ -4,8 +4,6 @@ Each has two costs. "Alone" includes all its runs, which is what building only t
 splits the cost of every run evenly between the figures and tables that use it, so that all shares add up to the total.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Mapping, Sequence

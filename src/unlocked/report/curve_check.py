@@ -1,7 +1,5 @@
 """Compares runs of forward gradients with the published curves: during the training, and afterwards."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

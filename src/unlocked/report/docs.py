@@ -4,8 +4,6 @@ A passage stands between `<!-- name words -->` and `<!-- end name -->`, and is w
 `workflow/report/passages.md.j2`. `unlocked docs` lists what is out of date, `unlocked docs --write` updates it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

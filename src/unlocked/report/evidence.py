@@ -3,8 +3,6 @@
 README, manual, HTML page and W&B reports all show this table. `configs/evidence.yaml` says which setup decides.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Writes the gallery: a Markdown page with the built tables and figures of one scale."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the HTML page: one file with the table of evidence and all tables and figures, of all scales with results."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import math

@@ -1,7 +1,5 @@
 """Draws the picture of README, HTML page and W&B reports: for each paper, the shipped runs nearest to its setting."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """What tables and figures say of runs that are not finished, or were not trained in one piece."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

@@ -5,8 +5,6 @@ file, and a table keeps its cells. Style, titles and captions are then those of 
 the shipped ones, except for a claim that lacked runs and now has the histories of all: it is judged again.
 """
 
-from __future__ import annotations
-
 import json
 import pkgutil
 from dataclasses import replace

@@ -5,8 +5,6 @@ processor of the same generation and with the same versions, results should be b
 and training amplifies the differences, so the run is compared with the spread over the table's seeds.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import hashlib
 import math

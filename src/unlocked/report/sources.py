@@ -5,8 +5,6 @@ which was shipped or written earlier (`<figures>/<scale>/runs.csv`). If a run is
 unless that is stale.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Writes the results of a study: its table, its figures, and a LaTeX page of them. The texts are in workflow/study/."""
 
-from __future__ import annotations
-
 import csv
 import html
 import math

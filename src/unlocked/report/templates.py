@@ -1,7 +1,5 @@
 """Loads the templates in `workflow/report/`, which hold all sentences of the reports."""
 
-from __future__ import annotations
-
 import base64
 import functools
 from collections.abc import Sequence

@@ -5,10 +5,7 @@ The file `runs.zip`, next to `runs.csv`, contains `runs.jsonl` (settings and sum
 are in `runs-002.zip` and so on, where they replace earlier versions of themselves. So does a later line of a file.
 """
 
-from __future__ import annotations
-
 import functools
-import inspect
 import io
 import json
 import zipfile
@@ -17,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 import pandas as pd
-from pyarrow import parquet
 
 from unlocked._utils.atomic import write_atomically
 from unlocked.errors import DataError, format_with_type
@@ -50,9 +46,7 @@ def compress_histories(table: pd.DataFrame) -> bytes:
     Large pages without dictionaries make it a quarter smaller than the defaults do, because runs repeat values of other
     runs and each page is compressed separately.
     """
-    pages = {"use_dictionary": False, "data_page_size": 2**24}
-    if "max_rows_per_page" in inspect.signature(parquet.write_table).parameters:  # old versions of pyarrow lack it
-        pages["max_rows_per_page"] = 2**20
+    pages = {"use_dictionary": False, "data_page_size": 2**24, "max_rows_per_page": 2**20}
     return bytes(table.to_parquet(index=False, compression="zstd", compression_level=19, **pages))
 
 

@@ -1,7 +1,5 @@
 """The catalogue of runs: what there is of each, where, and what the rest would cost. Needs no pandas or torch."""
 
-from __future__ import annotations
-
 import functools
 import glob
 import os

@@ -7,8 +7,6 @@ Beside each `checkpoint-<digest>.pt`, `progress-<digest>.jsonl` repeats the part
 that they need no torch: settings and summary in the first line, the history in the second.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os
@@ -18,6 +16,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+lazy import torch
 
 from unlocked._utils.atomic import write_atomically
 from unlocked.papers.run import Run
@@ -104,8 +104,6 @@ def _read_progress(checkpoint: Path, line: int) -> Any:
 
 def load_state(checkpoint: Path) -> dict[str, Any]:
     """Return the content of a checkpoint of any release. Its tensors are read only when they are used."""
-    import torch
-
     stored = torch.load(checkpoint, map_location="cpu", weights_only=True, mmap=True)
     return migrations.upgrade_checkpoint(stored, checkpoint, "")
 

@@ -4,17 +4,13 @@
 (`Description.legacy`), and only their checksum tells whether they are the same.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from unlocked.papers.run import Data, Run
 from unlocked.vision import data as vision_data
-
-if TYPE_CHECKING:
-    from unlocked.vision.data import Dataset
+lazy from unlocked.vision.data import Dataset
 
 
 def are_own(run: Run) -> bool:

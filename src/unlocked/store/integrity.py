@@ -5,8 +5,6 @@ its content. A damaged record or checkpoint is treated as missing, and kept unde
 at every start of the workflow, so it must not import torch or pandas.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import itertools
@@ -103,7 +101,7 @@ def matches_run(folder: Path, run: Run, any_code: bool = False) -> bool:
         ignores_code = any_code or run.runtime.reuse != "same_code"
         same_code = ignores_code or has_same_code(summary["provenance"], run)
         complete = summary["config_hash"] == run.hash and summary["status"] in ("completed", "diverged")
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
     return complete and same_code and not images.have_changed(summary, run)
 

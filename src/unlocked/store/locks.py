@@ -1,11 +1,11 @@
 """Locks between processes. They belong to the kernel, so they end with their process, although their files remain."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+
+lazy from filelock import lock_descriptor  # planning may run in a Python that lacks it
 
 from unlocked._utils.console import say
 
@@ -18,8 +18,6 @@ def try_lock(path: Path) -> Iterator[bool]:
 
     On a drive without locks it yields True: a lock file in their place would outlast a machine that vanishes.
     """
-    from filelock import lock_descriptor  # here, as planning may run in a Python that lacks it
-
     (path.parent / "locks").mkdir(parents=True, exist_ok=True)
     with (path.parent / "locks" / path.name).open("a") as file:
         try:

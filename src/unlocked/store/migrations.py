@@ -4,15 +4,15 @@ Nothing is changed on disk. Settings and scale files are converted by `planning.
 Snakemake imports this module at every start, so it imports pandas only when a history is read.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
+
+lazy import pandas as pd
 
 from unlocked.errors import DataError, RemovedSettingError, SettingError
 from unlocked.papers.run import Run, Runtime
@@ -20,9 +20,7 @@ from unlocked.planning import config
 from unlocked.planning.migrations import check_format
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import setting
-
-if TYPE_CHECKING:
-    import pandas as pd
+lazy from unlocked.items.table import Table
 
 METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
 # Settings whose results changed after the time when a fingerprint was made of whole files.
@@ -101,7 +99,7 @@ def read_run_of_0_1_0(folder: Path) -> Run | None:
         if "digest" in read_stored_summary(folder):
             return None
         return config.build_stored_run(config.read_yaml(folder / "config.yaml"), {}, folder)[0]
-    except (OSError, ValueError, DataError):
+    except OSError, ValueError, DataError:
         return None
 
 
@@ -131,8 +129,6 @@ def read_summary(folder: Path) -> dict[str, Any]:
 
 def read_record(folder: Path) -> tuple[Run, pd.DataFrame, dict[str, Any]]:
     """Return run, history and summary of the record in a folder, in today's format."""
-    import pandas as pd
-
     summary = read_stored_summary(folder)
     run = build_recorded_run(config.read_yaml(folder / "config.yaml"), summary, folder)
     history = pd.read_parquet(folder / "history.parquet")
@@ -220,8 +216,6 @@ def read_item_of_0_1_0(stem: Path, kind: str) -> dict[str, Any]:
         # The file has 200 dots per inch; reports show 120 pixels per inch.
         width, height = (round(0.6 * int.from_bytes(head[at : at + 4], "big")) for at in (0, 4))
         return {"picture": {"path": path, "width": width, "height": height}, "table": None}
-    from unlocked.items.table import Table
-
     lines = stem.with_suffix(".md").read_text(encoding="utf-8").splitlines()
     columns, _, *rows = (tuple(map(str.strip, line.strip("|").split("|"))) for line in lines if line[:1] == "|")
     notes = tuple(line for line in lines if line and line[0] not in "|*")

@@ -1,7 +1,5 @@
 """Describes what a run was made with: the commit, the versions of libraries, and the hardware."""
 
-from __future__ import annotations
-
 import functools
 import os
 import platform
@@ -10,6 +8,8 @@ from contextlib import suppress
 from importlib import metadata
 from pathlib import Path
 from typing import Any
+
+lazy import torch
 
 from unlocked._utils import paths
 
@@ -43,7 +43,7 @@ def run_git(*words: str) -> bytes | None:
     line = ["git", "-c", f"safe.directory={root}", *words]
     try:
         return subprocess.run(line, cwd=root, env=environment, capture_output=True, timeout=60, check=True).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
 
 
@@ -59,8 +59,6 @@ def git_describe() -> str:
 
 def name_device(device: str) -> str:
     """Return `cpu`, or the model of a GPU. Not run on a GPU."""
-    import torch
-
     return str(torch.cuda.get_device_properties(device).name) if device.startswith("cuda") else device
 
 
@@ -73,8 +71,6 @@ def processor_generation() -> str:
 
     The processor's name is not enough: clouds use one name for processors that round differently.
     """
-    import torch
-
     cpuinfo = read_cpuinfo()
     numbers = [
         f"{label} {cpuinfo[name]}" for label, name in (("family", "cpu family"), ("model", "model")) if name in cpuinfo

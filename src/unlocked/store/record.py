@@ -5,8 +5,6 @@ written completely or not at all: during training, the files are in `<run_id>.pa
 complete.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import shutil

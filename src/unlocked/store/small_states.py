@@ -1,7 +1,5 @@
 """Small states: a checkpoint's weights in half precision, without the optimiser's momentum."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

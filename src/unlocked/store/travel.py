@@ -5,8 +5,6 @@ In packing and restoring, a version of a run is only replaced by one that is at 
 code and images.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import tempfile
@@ -18,6 +16,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import jsonschema
+lazy import torch
+lazy from safetensors.torch import save_file
 
 from unlocked._utils.atomic import write_atomically
 from unlocked.errors import DataError, format_with_type
@@ -28,6 +28,7 @@ from unlocked.store.integrity import WEIGHTS
 from unlocked.store.locks import try_lock
 from unlocked.store.record import Record
 from unlocked.store.weights import read_weights
+lazy from unlocked.store.small_states import shrink_state, to_half
 
 RESTORED = "restored"
 CONTINUABLE = "unfinished, to go on with"
@@ -212,11 +213,6 @@ def _mark_small(version: Version) -> Version:
 
 def _shrink_file(result: Record, file: Path, folder: Path) -> Path:
     """Write the small version of a run's checkpoint or weights into a folder."""
-    import torch
-    from safetensors.torch import save_file
-
-    from unlocked.store.small_states import shrink_state, to_half
-
     if file.name == WEIGHTS:
         weights, metadata = read_weights(file)
         save_file({name: to_half(tensor) for name, tensor in weights.items()}, folder / WEIGHTS, metadata)
@@ -304,8 +300,6 @@ def _restore_state(version: Version) -> str:
 
 def _extract_small_state(member: Path | zipfile.Path, folder: Path, rows: list[dict]) -> Path:
     """Write a small state into a folder as a checkpoint, with its part of the history put back."""
-    import torch
-
     with tempfile.TemporaryDirectory() as scratch:
         state = checkpoints.load_state(_extract(member, Path(scratch)))
         state["rows"] = rows[: state["rows"]]

@@ -5,17 +5,19 @@ network gave for some fixed noise. A network is only returned if it gives them a
 change unnoticed. Files of earlier releases have only the text `shape`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import pkgutil
 from collections.abc import Mapping
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
+lazy import torch
+lazy from safetensors import SafetensorError, safe_open
+lazy from safetensors.torch import save
+lazy from torch import Tensor, nn
 
 from unlocked import registry
 from unlocked.errors import DataError, format_with_type
@@ -24,12 +26,11 @@ from unlocked.store import images, integrity, migrations, record
 from unlocked.store.integrity import WEIGHTS
 from unlocked.store.record import Record
 from unlocked.vision.data import DATASETS
-
-if TYPE_CHECKING:
-    from torch import Tensor, nn
-
-    from unlocked.vision.classifier import Classifier, Inputs
-    from unlocked.vision.data import Dataset
+lazy from unlocked.vision.classifier import Classifier, Inputs
+lazy from unlocked.vision.data import Dataset
+lazy from unlocked.vision.evaluate import accuracy_and_loss
+lazy from unlocked.vision.models import seeded_globally
+lazy from unlocked.vision.module_state import capture_state, copy_module, restore_state_
 
 PROBE_IMAGES = 4  # images of noise
 LOGITS_TOLERANCE = 1e-3  # relative to the largest logit, for the rounding of other processors
@@ -39,10 +40,6 @@ ACCURACY_TOLERANCE = 0.005  # for the same reasons, besides one image
 
 def save_weights(network: nn.Module, run: Run, data: Dataset, folder: Path) -> None:
     """Write the network that the last evaluation has tested."""
-    from safetensors.torch import save
-
-    from unlocked.vision.module_state import capture_state
-
     state = capture_state(network) if run.list_plugins() else network.state_dict()
     tensors = {name: tensor.detach().cpu().contiguous().clone() for name, tensor in state.items()}
     logits = _compute_probe_logits(network, run, data.channels, data.size).tolist()
@@ -54,8 +51,6 @@ def save_weights(network: nn.Module, run: Run, data: Dataset, folder: Path) -> N
 
 def read_weights(path: Path) -> tuple[dict[str, Tensor], dict[str, str]]:
     """Return the tensors and the metadata of a safetensors file."""
-    from safetensors import SafetensorError, safe_open
-
     try:
         with safe_open(path, "pt") as file:
             return {name: file.get_tensor(name) for name in file.keys()}, file.metadata()  # noqa: SIM118 - no dict
@@ -103,10 +98,6 @@ def open_record(folder: Path, runtime: Mapping[str, Any]) -> Record:
 
 def build_classifier(stored: Record) -> Classifier:
     """Return the network of a result of `open_record`, on its run's device."""
-    import torch
-
-    from unlocked.vision.classifier import Classifier, Inputs
-
     run = stored.run
     weights, metadata = read_weights(stored.folder / WEIGHTS)
     if "model" not in metadata:
@@ -126,8 +117,6 @@ def build_classifier(stored: Record) -> Classifier:
 
 def _build_legacy_classifier(stored: Record, shape: Mapping[str, Any], weights: Mapping[str, Tensor]) -> Classifier:
     """Return the network of weights without logits and inputs. A user's network or images are checked by a test."""
-    from unlocked.vision.classifier import Classifier, Inputs
-
     network = _rebuild_network(stored, shape, weights)
     about = DATASETS[stored.run["data.name"]]
     if not (about.is_folder or registry.is_users("model", stored.run["model.name"])):
@@ -157,8 +146,6 @@ def has_same_images(stored: Record, data: Dataset) -> bool:
 
 def verify_accuracy(model: Classifier, stored: Record, data: Dataset) -> tuple[float, float]:
     """Return accuracy and loss on the test set. Raises `DataError` with the cause if the record disagrees."""
-    from unlocked.vision.evaluate import accuracy_and_loss
-
     inputs = model.inputs
     if data.classes != inputs.classes:
         raise DataError(
@@ -176,15 +163,10 @@ def verify_accuracy(model: Classifier, stored: Record, data: Dataset) -> tuple[f
 
 
 def _describe_inputs(data: Dataset) -> Inputs:
-    from unlocked.vision.classifier import Inputs
-
     return Inputs(data.classes, data.channels, data.size, data.test.mean, data.test.std, data.class_names, data.window)
 
 
 def _rebuild_network(stored: Record, shape: Mapping[str, int], weights: Mapping[str, Tensor]) -> nn.Module:
-    from unlocked.vision.models import seeded_globally
-    from unlocked.vision.module_state import restore_state_
-
     run = stored.run
     with seeded_globally(run.seed):
         network = pkgutil.resolve_name(run.trainer).build_model(run, SimpleNamespace(**shape))
@@ -197,11 +179,6 @@ def _rebuild_network(stored: Record, shape: Mapping[str, int], weights: Mapping[
 
 def _compute_probe_logits(network: nn.Module, run: Run, channels: int, size: int) -> np.ndarray:
     """Return a network's logits (`PROBE_IMAGES`, classes) for fixed noise. Changes neither it nor any generator."""
-    import torch
-
-    from unlocked.vision.models import seeded_globally
-    from unlocked.vision.module_state import copy_module
-
     noise = np.random.RandomState(0).standard_normal((PROBE_IMAGES, channels, size, size))  # the same in all versions
     with torch.no_grad(), seeded_globally(0):
         return np.asarray(copy_module(network).eval()(torch.from_numpy(noise).float().to(run.device)).double().cpu())

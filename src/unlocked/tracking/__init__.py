@@ -1,1 +1,1 @@
-"""Everything that talks to Weights & Biases. `wandb` is imported inside functions only."""
+"""Everything that talks to Weights & Biases. `wandb` is imported lazily."""

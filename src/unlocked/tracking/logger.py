@@ -6,8 +6,6 @@ of the run, in `<run_id>.wandb/`. They move into the record when both are comple
 says so and the run continues without it.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import math
@@ -23,6 +21,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+
+lazy import wandb
+lazy from wandb.sdk.lib.wbauth.wbnetrc import read_netrc_auth
 
 from unlocked._utils.console import say
 from unlocked.errors import DataError, choose, format_one_line
@@ -115,9 +116,6 @@ def log_rows(wandb_run: Any, rows: Iterable[Mapping[str, Any]]) -> None:
 
 def has_key() -> bool:
     """Return whether the environment or `wandb login` has given a key for the server, without asking it."""
-    import wandb
-    from wandb.sdk.lib.wbauth.wbnetrc import read_netrc_auth
-
     return bool(os.environ.get("WANDB_API_KEY") or read_netrc_auth(host=wandb.setup().settings.base_url))
 
 
@@ -224,9 +222,8 @@ def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **opt
 
     `wandb_settings` are settings of W&B, `options` are arguments of `wandb.init`.
     """
-    import wandb
-
     settings = run.identity()
+    options = {**find_destination(run.runtime.wandb_project, run.runtime.wandb_entity), **options}
     wandb_run = wandb.init(
         name=run.id,
         group=group_of(run),
@@ -237,7 +234,7 @@ def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **opt
         settings=wandb.Settings(
             finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS, **wandb_settings
         ),
-        **find_destination(run.runtime.wandb_project, run.runtime.wandb_entity) | options,
+        **options,
     )
     axis = "epoch" if "epochs" in settings.get("optim", {}) else "virtual_time"
     for name in ("epoch", "virtual_time"):
@@ -284,8 +281,6 @@ def group_by_step(rows: Iterable[Mapping[str, Any]]) -> dict[int, dict[str, Any]
 
     Each block has a metric of its own, and the values of all workers become one histogram.
     """
-    import wandb
-
     steps: dict[int, dict[str, Any]] = {}
     workers: dict[tuple[int, str], list[float]] = {}
     for row in rows:
@@ -307,8 +302,6 @@ def is_reachable() -> bool:
     Without this check, W&B would retry for a long time if there is no server and then store nothing, and it would wait
     for input if there is no key.
     """
-    import wandb
-
     url = wandb.setup(wandb.Settings(silent=True)).settings.base_url  # silent: does not prompt on a terminal
     try:
         with suppress(urllib.error.HTTPError):  # an HTTP error is an answer, too

@@ -2,10 +2,8 @@
 
 The reports use the same figures, captions, tables and verdicts as the HTML report. Their definitions need no server or
 account and are written as JSON; uploading them, with the runs that they show, is a separate step that needs a key. W&B
-is imported inside functions, so that other commands start quickly.
+is imported lazily, so that other commands start quickly.
 """
-
-from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -14,6 +12,10 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 from urllib.parse import quote, urlsplit
+
+lazy import wandb
+lazy import wandb_workspaces.workspaces as workspaces
+lazy from wandb_workspaces.workspaces._api import get_view_dict
 
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
@@ -228,8 +230,6 @@ def make_saved_view(key: str, title: str, drawn: list[Any], filters: str, by: li
 
     Runs are grouped `by` these columns. W&B finds the view again by its `key`.
     """
-    import wandb_workspaces.workspaces as workspaces
-
     runs = workspaces.RunsetSettings(
         filters=f"{filters} and Tags() not in ['{sync.NO_HISTORY}'] and {_FINISHED} and {NOT_DIVERGED}",
         groupby=[*map(workspaces.Metric, by)],
@@ -301,8 +301,6 @@ def describe_upload(sources: Sources, to: dict[str, str]) -> str:
 
 def _name_entity(to: dict[str, str]) -> dict[str, str]:
     """Return the destination with the key's default entity, if it names none."""
-    import wandb
-
     if not (entity := to["entity"] or wandb.Api().default_entity):
         raise DataError("the key has no default entity: name one, --runtime wandb_entity=TEAM")
     return to | {"entity": str(entity)}
@@ -313,8 +311,6 @@ def upload(sources: Sources) -> list[str]:
 
     Without a key, no upload was meant, and there are none. Raises `DataError` if the upload fails.
     """
-    import wandb
-
     if not logger.is_reachable():
         if logger.has_key():
             raise DataError("nothing was uploaded: run the command again when W&B can be reached and accepts the key")
@@ -338,8 +334,6 @@ def _address(url: str, to: dict[str, str], pages: str) -> str:
 
 def reuse_report_id(definition: Any, to: dict[str, str]) -> Any:
     """Give a report the id of the project's report with the same title, if there is one, so that saving replaces it."""
-    import wandb
-
     for existing in wandb.Api().reports(f"{to['entity']}/{to['project']}"):  # the summary run has created the project
         definition.id = existing.id if existing.display_name == definition.title else definition.id
     return definition
@@ -347,8 +341,6 @@ def reuse_report_id(definition: Any, to: dict[str, str]) -> Any:
 
 def reuse_view_id(view: Any) -> Any:
     """Give a view the id of the project's view with the same name, if there is one, so that saving replaces it."""
-    from wandb_workspaces.workspaces.internal import View
-
     with suppress(ValueError):
-        view._internal_id = View.from_name(view.entity, view.project, view._internal_name).id
+        view._internal_id = get_view_dict(view.entity, view.project, view._internal_name)["id"]
     return view

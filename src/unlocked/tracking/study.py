@@ -1,10 +1,10 @@
 """Defines the W&B report of a study: its table, and for each column the curves of its runs and of its tuning."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
+
+lazy import wandb
 
 from unlocked.errors import DataError
 from unlocked.items.output import write_text
@@ -40,8 +40,6 @@ def write_report(results: Results, table: str, folder: Path) -> None:
 
 def upload_report(results: Results, table: str, sources: Sources) -> str:
     """Upload the runs and the report, and return its address. Raises `DataError` if that fails."""
-    import wandb
-
     if not logger.is_reachable():
         raise DataError("nothing was uploaded: call again when W&B has a key and can be reached")
     to = reports._name_entity(reports.find_destination(sources))

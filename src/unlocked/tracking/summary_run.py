@@ -3,9 +3,9 @@
 Its input artifacts describe the data sets, its output artifact contains the results as files.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
+
+lazy import wandb
 
 from unlocked._utils import paths
 from unlocked.analysis import claims
@@ -31,8 +31,6 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
 
     A later call updates the run and adds a version of its artifact.
     """
-    import wandb
-
     scale = sources.plan.scale.name
     folder = sources.results / sources.plan.scale.name
     folder.mkdir(parents=True, exist_ok=True)
@@ -82,8 +80,6 @@ def _artifact_name(name: str) -> str:
 
 def tabulate_runs(sources: Sources) -> Any:
     """Return a table of all runs with known results: their final values, and the settings in which they differ."""
-    import wandb
-
     known = sources.runs.runs
     settings = sources.settings_of(known.index)
     settings = settings.loc[:, settings.astype(str).nunique() > 1]
@@ -94,8 +90,6 @@ def tabulate_runs(sources: Sources) -> Any:
 
 def make_data_artifacts(sources: Sources) -> list[Any]:
     """Return an artifact for each used copy of a data set, with its source and checksum, but without the data."""
-    import wandb
-
     known = sources.runs.runs.reindex(columns=["data.name", "data_source", "data_checksum"])
     artifacts = []
     for name, source, checksum in (
@@ -110,8 +104,6 @@ def make_data_artifacts(sources: Sources) -> list[Any]:
 
 def to_media(shown: dict[str, Any]) -> Any:
     """Return an item as a W&B table or image."""
-    import wandb
-
     if table := shown["table"]:
         return wandb.Table(columns=list(table.columns), data=[list(row) for row in table.rows])
     return wandb.Image(str(shown["picture"]["path"]), caption=shown["title"])

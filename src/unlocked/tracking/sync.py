@@ -3,8 +3,6 @@
 Nothing here notes what was uploaded. The project is asked what it has, and gets the rest.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Callable, Collection
@@ -12,6 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+lazy import wandb
 
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
@@ -115,8 +115,6 @@ def browse(sources: Sources) -> Path:
 
 def fetch_runs(sources: Sources, to: dict[str, str]) -> dict[str, RemoteRun]:
     """Ask a project for the scale's runs, and return them by W&B's id."""
-    import wandb
-
     tags = {"tags": {"$in": [logger.shorten_tag(f"scale:{sources.plan.scale.name}")]}}
     try:
         runs = [*wandb.Api().runs(f"{to['entity']}/{to['project']}", tags, per_page=PAGE_SIZE, lazy=False)]
@@ -144,8 +142,6 @@ def is_deleted(name: str, to: dict[str, str]) -> bool:
     W&B's other calls try again for minutes in this case, without a message. The only way to ask is to open the run on
     the server, so call this only for a run that is about to be sent.
     """
-    import wandb
-
     try:
         wandb.Api().create_run(run_id=name, project=to["project"], entity=to["entity"] or None)
     except Exception as error:  # other errors are left to the call that sends the run

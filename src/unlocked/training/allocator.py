@@ -4,8 +4,6 @@ glibc gives large blocks back to the kernel at once, so every training step woul
 page. Only `unlocked train` and the workflow change this: a program that imports the methods keeps its allocator.
 """
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import os

@@ -1,7 +1,5 @@
 """Spreads the trainings of one workflow over the GPUs of its machine. Not run on a GPU."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Iterator, Sequence
@@ -11,6 +9,7 @@ from pathlib import Path
 
 from unlocked.papers.run import Run
 from unlocked.store.locks import try_lock
+lazy from unlocked.planning import gpus
 
 SLOTS = "UNLOCKED_GPU_SLOTS"  # environment variable of jobs: a folder with a lock for each training under way
 
@@ -18,8 +17,6 @@ SLOTS = "UNLOCKED_GPU_SLOTS"  # environment variable of jobs: a folder with a lo
 @contextmanager
 def claim_card(runs: Sequence[Run]) -> Iterator[list[Run]]:
     """Hold the first free slot, and yield the runs with its GPU in place of the device `cuda`."""
-    from unlocked.planning import gpus  # imports torch
-
     movable = [run for run in runs if run.device == "cuda" and run.processes == 1]
     if not (movable and os.path.isdir(os.environ.get(SLOTS, "")) and gpus.count_gpus() > 1):
         yield list(runs)

@@ -1,7 +1,5 @@
 """Checkpoints: the state of an unfinished training, from which it continues with the same bits."""
 
-from __future__ import annotations
-
 import functools
 import math
 import time

@@ -1,7 +1,5 @@
 """Tests the weights of a finished run again."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path

@@ -4,10 +4,6 @@ A paper's `Training` object provides the steps and the measurements. Everything 
 request, a pause, a kill, a loss that is nan or infinite) is handled here.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from unlocked._utils.console import say
 from unlocked.papers.base import Training
 from unlocked.planning.shipped_files import UNFINISHED
@@ -16,9 +12,7 @@ from unlocked.store.weights import save_weights
 from unlocked.training.checkpoint import Checkpoint
 from unlocked.training.pause import GRACE_SECONDS, Overdue, Pause
 from unlocked.training.recorder import Recorder
-
-if TYPE_CHECKING:
-    from unlocked.vision.data import Dataset
+lazy from unlocked.vision.data import Dataset
 
 STEPS_PER_CHECK = 16  # steps between checks of the loss, because each check makes a GPU wait
 

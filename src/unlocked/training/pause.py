@@ -1,7 +1,5 @@
 """When a training pauses: after the epochs of `until`, or at a deadline."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Every run starts from the same such state, a checkpoint holds it, and an evaluat
 are found by following the registered objects: their attributes, closures and the global names that they use.
 """
 
-from __future__ import annotations
-
 import functools
 import random
 from collections import deque
@@ -21,12 +19,12 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import GlobalGenerators
 from unlocked.papers.run import Run
-from unlocked.plugin_code import is_library, list_instructions
+from unlocked.plugin_code import is_library, list_instructions, list_members, resolve_import
 
 Saved = tuple[str, Any]  # the kind of a value, and its content as tensors and plain values
 _ATOMIC_TYPES = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype, torch.device)
 _SEQUENCES = {kind.__name__: kind for kind in (list, tuple, deque)}
-_ABSENT = object()
+_ABSENT = sentinel("_ABSENT")
 _LAST_RUN: list[tuple[PluginState, Saved, Saved]] = []  # the latest run's variables before and after it
 
 
@@ -89,12 +87,16 @@ def _is_same(first: Any, second: Any) -> bool:
     if isinstance(first, Tensor):
         return bool(first.nan_to_num().equal(second.nan_to_num()))
     if isinstance(first, (list, tuple)):
-        return len(first) == len(second) and all(map(_is_same, first, second))
+        return len(first) == len(second) and all(map(_is_same, first, second, strict=True))
     return _is_same([*first.items()], [*second.items()]) if isinstance(first, dict) else repr(first) == repr(second)
 
 
 def _is_atom(value: Any) -> bool:
     return type(value) in _ATOMIC_TYPES or (type(value) is tuple and all(map(_is_atom, value)))
+
+
+def _read_place(owner: Any, name: str) -> Any:
+    return resolve_import(getattr(owner, name, None))
 
 
 class _Globals:
@@ -128,11 +130,7 @@ class _Traversal:
         if not names and (
             self._is_users(module or "builtins") or isinstance(value, nn.Module) or id(value) in self._roots
         ):
-            names += [
-                name
-                for name, part in getattr(value, "__dict__", {}).items()
-                if name[:2] != "__" or isinstance(part, FunctionType)
-            ]
+            names += list_members(value)
             names.append("__bases__" if isinstance(value, type) else "__class__")
         return {name: (value, name) for name in names}
 
@@ -156,7 +154,7 @@ class _Traversal:
         if type(value) in _SEQUENCES.values():
             return type(value).__name__, [*map(self.save, value)]
         places = self._list_places(value).items()
-        return _save_leaf(value) or ("object", {key: self.save(getattr(*place, None)) for key, place in places})
+        return _save_leaf(value) or ("object", {key: self.save(_read_place(*place)) for key, place in places})
 
     def load(self, value: Any, saved: Saved) -> Any:
         """Return a saved value: `value` itself, changed in place, where that is possible."""
@@ -211,7 +209,7 @@ class _Traversal:
         for key, part in content.items():
             name = key.removeprefix("global ")
             owner = value if name == key else _Globals(value)
-            if (loaded := self.load(present := getattr(owner, name, None), part)) is not present or key not in places:
+            if (loaded := self.load(present := _read_place(owner, name), part)) is not present or key not in places:
                 setattr(owner, name, loaded)
         return value
 

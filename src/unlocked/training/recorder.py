@@ -3,8 +3,6 @@
 `Recorder.log` passes each measurement to the record, to W&B and to the terminal. `Stop` turns signals into a flag.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import math
@@ -15,7 +13,7 @@ import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pandas as pd
 import torch
@@ -27,9 +25,7 @@ from unlocked.report.curve_check import Commentary, is_published
 from unlocked.store import images, provenance, record
 from unlocked.store.checkpoints import describe_progress
 from unlocked.tracking.logger import Mirror
-
-if TYPE_CHECKING:
-    from unlocked.vision.data import Dataset
+lazy from unlocked.vision.data import Dataset
 
 CLEAR_REFS = Path("/proc/self/clear_refs")  # Linux: writing 5 sets the peak to the present resident memory
 NO_DATA = {"name": "none", "source": "drawn from the run's seed", "checksum": "none", "copies": ""}
@@ -193,7 +189,7 @@ class Recorder:
         """Write the record and close the W&B run."""
         self.data = data
         reason = reason or _compare_with_guessing(self.rows, self.run, fewest=1)
-        summary = self.summarise(status, counts) | ({"reason": reason} if reason else {})
+        summary: dict[str, Any] = self.summarise(status, counts) | ({"reason": reason} if reason else {})
         record.write(self.folder, self.run, pd.DataFrame(self.rows, columns=list(record.HISTORY)), summary)
         self._mirror_rows()  # needed if a resumed run diverges before its next evaluation
         self.close(0, {"status": status, **summary["metrics"]})

@@ -4,8 +4,6 @@ If only Snakemake is killed, its training processes continue, and the next call 
 are done, or takes over if they are dead. One process can train several runs.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import itertools

@@ -3,8 +3,6 @@
 The auxiliary net of the last block is the classifier of the whole net. `register` adds a kind of auxiliary net.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Callable, Sequence

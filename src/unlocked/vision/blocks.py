@@ -3,8 +3,6 @@
 The classifier does not belong to a block: it is the last auxiliary net (`unlocked.vision.auxiliary`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

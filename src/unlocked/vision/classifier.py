@@ -1,13 +1,10 @@
 """A trained network with what it needs of its images: their size, scaling and normalisation, and the classes."""
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeAlias
 
 import numpy as np
 import torch
@@ -20,7 +17,7 @@ from unlocked.vision.data import Description, viewer
 from unlocked.vision.data.files import explain_unreadable
 from unlocked.vision.data.splits import Scale, crop_centre, normalise
 
-Picture: TypeAlias = str | os.PathLike[str] | Image | Tensor
+type Picture = str | os.PathLike[str] | Image | Tensor
 BATCH = 64  # images that `predict` computes at once
 
 

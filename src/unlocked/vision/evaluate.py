@@ -1,7 +1,5 @@
 """Computes accuracy and loss of a model, and recomputes BatchNorm statistics, which averaged models need first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -3,8 +3,6 @@
 Every model maps images (B, channels, size, size) to logits (B, classes). `register` adds one.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
@@ -16,6 +14,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
+lazy from torchvision.models import resnet
 
 from unlocked import registry, seeding
 from unlocked._utils.generators import GlobalGenerators, TorchGenerators
@@ -192,8 +191,6 @@ def _resnet(
     For images of up to 64 pixels, the net has the stem of the CIFAR ResNets: a 3×3 convolution with stride 1 and no
     max-pooling.
     """
-    from torchvision.models import resnet
-
     block = getattr(resnet, block_name)
     small = size <= SMALL_IMAGE
     kernel, stride = (3, 1) if small else (7, 2)

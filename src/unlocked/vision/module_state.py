@@ -5,8 +5,6 @@ module was built; and its extra state need not be a tensor. Here all these are p
 Functions and objects of libraries count as code: they stay what the module was built with.
 """
 
-from __future__ import annotations
-
 import copy
 import io
 import sys
@@ -14,13 +12,12 @@ from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 
-M = TypeVar("M", bound=nn.Module)
 ATTRIBUTES = "__attributes__"  # the key of the packed tensor
 EXTRA_STATE = "_extra_state"  # how torch's keys of extra state end
 ATOMS = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype)
@@ -71,7 +68,7 @@ def unpack_attributes_(model: nn.Module, packed: Tensor) -> None:
             module.set_extra_state(_decode(extra_state, copy.deepcopy(module.get_extra_state())))
 
 
-def copy_module(model: M) -> M:
+def copy_module[M: nn.Module](model: M) -> M:
     """Return a deep copy, also of a module that keeps results with their graph, as `nn.utils.weight_norm` does."""
     attributes = (value for module in model.modules() for value in vars(module).values())
     detached = {

@@ -5,8 +5,6 @@ measured at width 1 and by how they scale with the width, the image size and the
 accurate to about a factor of two.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from unlocked.errors import SettingError, choose

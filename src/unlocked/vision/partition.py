@@ -1,7 +1,5 @@
 """Distributes the samples of a data set to workers."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from unlocked import seeding

@@ -1,7 +1,5 @@
 """The auxiliary nets' pooling for small maps, on which torch's adaptive one is up to 20 times slower on CPUs."""
 
-from __future__ import annotations
-
 from torch import Tensor, nn
 from torch.nn import functional
 

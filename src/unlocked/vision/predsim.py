@@ -4,8 +4,6 @@ It has two parts: the prediction of the labels from a block's outputs, and the a
 the batch, one of the outputs and one of the labels. Through the second, the samples of a batch depend on each other.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Any

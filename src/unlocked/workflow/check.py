@@ -1,7 +1,5 @@
 """What the target `check` trains: the start of a run of forward gradients whose curves are published."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

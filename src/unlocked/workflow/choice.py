@@ -1,7 +1,5 @@
 """The function from settings and targets to the runs that a call trains and the items that it draws. It only reads."""
 
-from __future__ import annotations
-
 import functools
 import heapq
 import math

@@ -1,7 +1,5 @@
 """Generates `docs/commands.md` from the parser of the command line."""
 
-from __future__ import annotations
-
 import argparse
 
 from unlocked.planning.config import ROOT

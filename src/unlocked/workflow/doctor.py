@@ -4,8 +4,6 @@ Costs are the plan's estimates, corrected by the speed of this machine: a few gr
 the times that the estimates assume.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re
@@ -67,8 +65,7 @@ def examine(root: Path, results: Path) -> Iterator[Finding]:
 
     Data sets are looked for, but neither downloaded nor verified.
     """
-    tested = (3, 11) <= sys.version_info[:2] <= (3, 13)
-    yield Finding("python", platform.python_version(), "" if tested else "use Python 3.11 to 3.13")
+    yield Finding("python", platform.python_version())
     locked = dict(re.findall(r"^([\w.-]+)==([\w.]+)", (ROOT / "requirements.lock").read_text(), re.MULTILINE))
     yield from (check_version(name, locked.get(name)) for name in PACKAGES)
     yield Finding("cores", f"{usable_cores()} usable of {os.cpu_count()}")
@@ -142,7 +139,7 @@ def check_version(name: str, locked: str | None) -> Finding:
 
 
 def usable_cores() -> int:
-    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+    return os.process_cpu_count() or 1
 
 
 def check_slurm() -> Finding:
@@ -151,7 +148,7 @@ def check_slurm() -> Finding:
     try:
         done = subprocess.run(["sinfo", "--noheader"], capture_output=True, text=True, timeout=20, check=True)
         return Finding("slurm", f"{done.stdout.split()[0]}: see docs/cluster.md")
-    except (OSError, subprocess.SubprocessError, IndexError):
+    except OSError, subprocess.SubprocessError, IndexError:
         return Finding("slurm", "installed, does not answer", "start slurmctld, or ask the cluster's administrators")
 
 

@@ -3,8 +3,6 @@
 Every job imports this module first, so it must not import much itself.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -7,8 +7,6 @@ workflow. If it cannot be reached, or the fork is killed, the job runs its comma
 workflow.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import importlib
@@ -29,6 +27,8 @@ from unlocked import revision
 from unlocked.planning.plan import PRELOADED, Plan
 from unlocked.training import allocator
 from unlocked.workflow.fork_client import ADDRESS, RUN_ALONE
+lazy from unlocked.report import build
+lazy from unlocked.training import runner
 
 MESSAGE = 2**18  # largest message in bytes
 Command = Callable[[list[str]], int]  # runs a command, given its arguments, and returns its exit code
@@ -72,7 +72,7 @@ def serve(number: int, act: Command) -> int:
     """
     try:
         PRELOADED.append(pickle.load(sys.stdin.buffer))
-    except (EOFError, pickle.UnpicklingError):  # the workflow has ended
+    except EOFError, pickle.UnpicklingError:  # the workflow has ended
         return 0
     allocator.keep_freed_memory()  # for the forks, which inherit it
     revision.loaded_sources()
@@ -119,9 +119,6 @@ def fork(listener: socket.socket, act: Command, teach: socket.socket) -> set[int
 
 def prepare(words: list[str]) -> None:
     """Load what a command needs before forking, so that later forks have it, too."""
-    from unlocked.report import build
-    from unlocked.training import runner
-
     if words[0] == "item":
         build.preload()
     if words[0] == "train":

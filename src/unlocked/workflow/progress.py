@@ -4,8 +4,6 @@ A terminal gets one bar that is redrawn; a log file gets a line now and then. Ho
 its log, so this works the same on a laptop and on a cluster.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import re
@@ -161,5 +159,5 @@ def _read_log(job: Any) -> list[str]:
     """Return the complete lines of a job's log; none while it waits in a cluster's queue."""
     try:
         return Path(job.log[0]).read_text(encoding="utf-8", errors="replace").split("\n")[:-1]
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return []

@@ -1,12 +1,12 @@
 """The command `unlocked reproduce`: Snakemake with our Snakefile, in the current folder and on all cores."""
 
-from __future__ import annotations
-
 import argparse
 import difflib
 import sys
 from collections import Counter
 from collections.abc import Sequence
+
+lazy from snakemake.cli import main, parse_args
 
 from unlocked._utils import paths
 from unlocked.errors import SettingError, StorageError
@@ -32,8 +32,6 @@ def complete_arguments(words: Sequence[str]) -> list[str]:
 
     Snakemake itself would keep only the last `--config`, and take a target behind it for a setting.
     """
-    from snakemake.cli import parse_args
-
     parser = argparse.ArgumentParser(add_help=False)
     parser.add_argument("--config", "-C", nargs="*", action="extend", default=[])
     given, options = parser.parse_known_args(words)
@@ -62,6 +60,4 @@ def run_snakemake(words: Sequence[str]) -> None:
         return
     if line := paths.unwritable_message(words):
         raise StorageError(line)
-    from snakemake.cli import main
-
     sys.exit(main(complete_arguments(words)))

@@ -5,8 +5,6 @@ each timer causes another pass. So every finished job adds a chain of passes tha
 enough to notice that the limit allows jobs again.
 """
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Generates `docs/settings.md`, the tables of all settings, from the fields that declare them."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from collections.abc import Container, Iterable

@@ -3,8 +3,6 @@
 Snakemake imports this at every start, perhaps in a Python that has neither torch nor pandas.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Container, Mapping

@@ -1,7 +1,5 @@
 """Tests that a newly registered graph appears in the existing tables and figures."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 

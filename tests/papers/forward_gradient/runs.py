@@ -1,7 +1,5 @@
 """Small runs of forward gradients for tests: their settings, their data, and functions that train them."""
 
-from __future__ import annotations
-
 import functools
 from pathlib import Path
 from typing import Any

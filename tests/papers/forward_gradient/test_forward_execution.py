@@ -1,7 +1,5 @@
 """Tests that precision, memory layout and compilation change the estimate only within given tolerances."""
 
-from __future__ import annotations
-
 import shutil
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the study of the estimator's error: results agree with known values, and a stopped study can be continued."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests training by forward gradients: which parts are trained, agreement with plain torch, seeds, stops and errors."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@ x̃, with neighbours (`averaging`). After each step of the optimiser, the model'
 model receives the current x (`parameters`). A service process directs means over all workers (`server`).
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import copy

@@ -29,8 +29,6 @@ On one host, messages have five bytes: the type, and the number of a pair of vec
 - `REFUSED` says that the neighbour takes no part at present. The worker tries another one after its next gradient.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import math

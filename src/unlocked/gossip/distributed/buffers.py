@@ -4,8 +4,6 @@ Gossip leaves them alone. At the start and in a mean, workers compare descriptio
 that differ (`means.compare_tensors`), so a large frozen model costs no traffic.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping
 

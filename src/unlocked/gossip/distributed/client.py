@@ -1,7 +1,5 @@
 """A worker's connection to the service of `AsyncGossip`, which `server` describes."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os
@@ -225,7 +223,7 @@ class Client:
             try:
                 sock = socket.create_connection(self._address, timeout=DIAL_SECONDS)
                 channel, _ = handshake(sock, averaging.key, averaging.rank, server=False)
-            except (ConnectionRefusedError, ProtocolError):
+            except ConnectionRefusedError, ProtocolError:
                 break
             except CONNECTION_ERRORS:
                 continue

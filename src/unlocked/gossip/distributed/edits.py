@@ -4,8 +4,6 @@ A load replaces parameters: `load_state_dict`, or a large change by hand. An edi
 Weights that were swapped out and back are neither. Nothing in here changes a tensor.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple

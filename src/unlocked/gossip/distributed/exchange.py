@@ -6,8 +6,6 @@ vectors themselves are sent over the socket. The memory has no name in any file 
 process that uses it ends. Vectors on a GPU are copied through host memory.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os
@@ -68,7 +66,7 @@ class Memory:
             return None
         try:
             buffer = mmap.mmap(handle, 0)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         finally:
             os.close(handle)

@@ -5,8 +5,6 @@ connection breaks in between, the sum over workers is off. So the answering end 
 other one was applied, and on a new connection takes back those that were not.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from dataclasses import dataclass

@@ -12,8 +12,6 @@ If a worker is lost or a transfer breaks, the mean starts again at stage 2. So e
 same result, or all are told why there is none. `over` (attempt) ends every attempt. This module does not import torch.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -8,8 +8,6 @@ The vectors have the widest dtype of the parameters; a complex number is two ent
 receives rounded values. `read` contains these, so what the rounding leaves out stays in x.
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 import time
@@ -143,7 +141,7 @@ class ParameterWatch:
         Raises `SettingError` if known ones have changed their dtype or device.
         """
         state = self._state()
-        if len(state) == len(self._seen) and all(map(is_, state, self._seen)):
+        if len(state) == len(self._seen) and all(map(is_, state, self._seen, strict=True)):
             return None
         if [(p.dtype, p.device) for p in self._averaged] != self._kinds:
             right = "must stay where AsyncGossip found them: move or convert a model before, not afterwards"

@@ -5,8 +5,6 @@ returns along the chain while later chunks are still on their way. So a worker s
 two, however many workers there are, and all get the same bits. `means` describes how the chain is agreed on.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import socket

@@ -24,8 +24,6 @@ of its own it sends `failed` (reason) to all, and ends.
 A separate thread sends each worker's messages, so that a worker that does not read them cannot delay the others.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

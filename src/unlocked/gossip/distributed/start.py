@@ -4,8 +4,6 @@ Workers that start together exchange settings and addresses through a process gr
 gets them from the service, whose address is in its invitation (`Guest`).
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 import secrets
@@ -54,7 +52,7 @@ def check_numbers(least: int = 1, **numbers: Any) -> None:
     for name, number in numbers.items():
         try:
             is_whole = not isinstance(number, str) and float(number).is_integer() and number >= least
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             is_whole = False
         if not is_whole:
             raise SettingError(name, number, f"must be a whole number, at least {least}")

@@ -3,8 +3,6 @@
 Also refuses models and steps with which gossip would silently give wrong results.
 """
 
-from __future__ import annotations
-
 import functools
 import gc
 from collections.abc import Callable

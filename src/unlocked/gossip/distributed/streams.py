@@ -16,8 +16,6 @@ A message is a `HEAD` (type, chunk, two numbers, a flag). The bytes of the chunk
 - `APPLIED` (answers applied so far; whether this completes an averaging; whether the higher rank asked for that).
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -6,8 +6,6 @@ the lock makes its stream wait for all work that the lock's previous holder had 
 the host therefore also waits for the gradient that was queued before, while the training thread can queue the next one.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -7,8 +7,6 @@ end has proved that it knows the key, only a challenge and a proof of fixed leng
 encrypted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import fcntl

@@ -1,7 +1,5 @@
 """Gossip for training loops that use accelerate."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

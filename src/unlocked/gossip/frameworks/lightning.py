@@ -1,7 +1,5 @@
 """Gossip for Lightning's `Trainer`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import lightning

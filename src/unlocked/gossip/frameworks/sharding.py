@@ -4,8 +4,6 @@ Every worker must walk through the same order and keep its part. So ranks agree 
 draw from generators that have this seed, whatever else a worker draws and however fast it is.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator

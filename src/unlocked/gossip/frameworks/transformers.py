@@ -1,7 +1,5 @@
 """Gossip for the `Trainer` of transformers."""
 
-from __future__ import annotations
-
 import os
 import sys
 import traceback

@@ -4,8 +4,6 @@ A framework that sees other ranks waits for them: for metrics, checkpoints, samp
 launcher's variables are removed from the environment, and the process group exists only while gossip starts.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import itertools

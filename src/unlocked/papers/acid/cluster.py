@@ -1,7 +1,5 @@
 """The paper's cluster as a time model, and the duration of a training under a time model."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 The simulator and the process engine both use these functions, so they start from the same state and see the same data.
 """
 
-from __future__ import annotations
-
 import torch
 from torch import Tensor, nn
 

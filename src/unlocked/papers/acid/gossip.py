@@ -1,7 +1,5 @@
 """Derives the constants of gossip from a run's settings, and measures workers whose parameters differ."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

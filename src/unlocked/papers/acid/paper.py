@@ -3,8 +3,6 @@
 The method itself is in `unlocked.gossip`: the dynamics with η, α and α̃ in `momentum`, χ₁ and χ₂ in `topology`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar

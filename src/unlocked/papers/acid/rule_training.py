@@ -1,7 +1,5 @@
 """Trains with a user's gossip rule, on the events, batches and optimiser of the baseline."""
 
-from __future__ import annotations
-
 import copy
 import functools
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Each kind of run inherits only the settings that apply to it. For example, all-r
 no `dynamics`.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """Settings of the A²CiD² studies: averaging without gradients, and a quadratic problem."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

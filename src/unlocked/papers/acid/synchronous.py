@@ -1,7 +1,5 @@
 """All-reduce SGD in virtual time, with the same data, learning rates and number of gradients as gossip."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Gossip runs in virtual time: network training, the quadratic problem, and averaging without gradients."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Iterator

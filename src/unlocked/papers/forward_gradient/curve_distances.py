@@ -1,7 +1,5 @@
 """How far our runs are from the published curves and from each other. docs/check.md states the rule."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

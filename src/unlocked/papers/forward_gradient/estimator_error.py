@@ -3,8 +3,6 @@
 The name of a metric says what is compared, as `metric/guess/space`. Its values are a list with one entry per block.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

@@ -1,7 +1,5 @@
 """Builds and evaluates the net of a run: blocks, auxiliary nets, and separate nets for the guess where needed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -11,6 +9,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
+lazy from torch._functorch import config
 
 from unlocked import registry, seeding
 from unlocked.errors import SettingError
@@ -128,8 +127,6 @@ def apply_runtime_(net: Net, run: Trained) -> None:
         if run.runtime.device == "cpu":
             speed_up_pooling_(net)
     if run.runtime.compile:
-        from torch._functorch import config  # torch does not import it by itself
-
         # Target and guess are backpropagated through the same graph, so the first pass must not reuse its buffers.
         config.donated_buffer = False
         for block in net.blocks:
@@ -218,4 +215,4 @@ def accuracy_and_loss(net: Net, split: Split | StreamedSplit) -> tuple[Tensor, T
             losses = cross_entropy(scores.flatten(0, 1), labels.repeat(len(scores)), reduction="none")
             correct.append((scores.argmax(2) == labels).sum(1))
             loss.append(losses.view(len(scores), -1).sum(1, dtype=torch.float64))
-    return sum(correct).double() / len(split), sum(loss) / len(split)
+    return torch.stack(correct).sum(0).double() / len(split), sum(loss) / len(split)

@@ -3,8 +3,6 @@
 The method itself is in `unlocked.forward_gradient`, where `estimator` combines `targets`, `guesses` and `spaces`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

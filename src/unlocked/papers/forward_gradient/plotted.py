@@ -1,7 +1,5 @@
 """Which trainings the paper's figures plot. Needs no pandas, so that the workflow can ask before it trains."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The curves of the paper's figures 2 to 9, and ours smoothed alike. docs/check.md describes the files."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Mapping
 from typing import Any

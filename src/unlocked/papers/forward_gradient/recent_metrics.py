@@ -1,7 +1,5 @@
 """Means over the latest training batches, which are what the paper plots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

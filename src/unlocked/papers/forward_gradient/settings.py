@@ -4,8 +4,6 @@ Each kind of run has a class with only the settings that matter for it: backprop
 local learning nothing to project.
 """
 
-from __future__ import annotations
-
 from dataclasses import KW_ONLY, dataclass, replace
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Settings of the study that measures the error of forward gradients."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

@@ -5,8 +5,6 @@ the run's seed, a name and the number of the step. So runs with the same seed se
 is, and a resumed run produces bit-identical results.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import math

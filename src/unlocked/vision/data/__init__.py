@@ -8,8 +8,6 @@ unpickler that can only build NumPy arrays and plain values. CIFAR's files must 
 torchvision lists.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools
@@ -18,9 +16,10 @@ import importlib
 import math
 import pkgutil
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
+lazy import torch
 
 from unlocked import seeding
 from unlocked.errors import DataError, SettingError, choose
@@ -28,11 +27,8 @@ from unlocked.vision.data import images, own
 from unlocked.vision.data.files import explain_unreachable
 from unlocked.vision.data.registry import AUGMENTATIONS, DATASETS, Description, Part, choose_data_set
 from unlocked.vision.data.viewer import Window, scale_by_area
-
-if TYPE_CHECKING:
-    import torch
-
-    from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
+lazy from unlocked.vision.data import splits
+lazy from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
 
 __all__ = ["AUGMENTATIONS", "DATASETS", "Dataset", "Description", "Split", "StreamedSplit", "load"]
 
@@ -43,12 +39,6 @@ for _module in pkgutil.iter_modules(__path__):
         importlib.import_module(f"{__name__}.{_module.name}")
 for _about in sorted(DATASETS.values(), key=lambda about: about.train * about.channels * about.size**2):
     DATASETS[_about.name] = DATASETS.pop(_about.name)  # sort by size, smallest first
-
-
-def __getattr__(name: str) -> Any:
-    if name not in __all__:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(importlib.import_module(f"{__name__}.splits"), name)
 
 
 def _find_copy(about: Description, root: Path) -> images.BenchmarkCopy | own.OwnImages | None:
@@ -149,8 +139,6 @@ def load(
         SettingError: If an argument has an invalid value.
         DataError: If files are missing or damaged.
     """
-    from unlocked.vision.data.splits import Dataset
-
     about = dataclasses.replace(choose_data_set("data", name), legacy=legacy)
     root = Path(root).expanduser()
     augmentation = choose("augmentation", augmentation or about.augmentation, AUGMENTATIONS)
@@ -207,10 +195,6 @@ def _hold_out(part: Part, share: float) -> tuple[Part, Part]:
 def _build_split(
     about: Description, part: Part, augmentation: str, size: int, threads: int, as_shown: bool, window: Window
 ) -> Split | StreamedSplit:
-    import torch
-
-    from unlocked.vision.data import splits
-
     images, labels = part
     style = torch.from_numpy(labels.astype(np.int64, copy=False)), about.mean, about.std, augmentation
     if not about.in_memory:

@@ -1,10 +1,11 @@
 """CIFAR-10 and CIFAR-100 (Krizhevsky 2009), from their "python versions"."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any
+
+lazy from torchvision import datasets
+lazy from torchvision.datasets.utils import check_integrity, extract_archive
 
 from unlocked.errors import DataError
 from unlocked.vision.data import hub, images
@@ -23,9 +24,6 @@ def find_batches(classes: int, root: Path) -> Path | None:
 
 def read_cifar(classes: int, key: str, root: Path, download: bool, verify: bool) -> Read:
     """Read the batch files, which have their labels under `key`. Without them or their archive, download a copy."""
-    from torchvision import datasets
-    from torchvision.datasets.utils import check_integrity, extract_archive
-
     cifar = getattr(datasets, f"CIFAR{classes}")  # has the URL, file names and MD5 sums
     if download and not find_batches(classes, root) and check_integrity(root / cifar.filename, cifar.tgz_md5):
         extract_archive(root / cifar.filename)

@@ -1,10 +1,9 @@
 """scikit-learn's digits data set."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np
+lazy from sklearn.datasets import load_digits
 
 from unlocked import seeding
 from unlocked.vision.data.registry import Part, data_set
@@ -30,8 +29,6 @@ def digits(_root: Path, _download: bool, _verify: bool) -> tuple[Part, Part, str
     The test set is a random fifth of the images (360) with nearly equal shares of all classes: the images are shuffled
     with `SPLIT_SEED`, sorted by label, and every fifth one is taken.
     """
-    from sklearn.datasets import load_digits
-
     data = load_digits()
     images = np.round(data.images[:, None] * 255 / 16).astype(np.uint8)
     order = seeding.generator(SPLIT_SEED, "digits").permutation(len(images))

@@ -5,8 +5,6 @@ Its file names contain a hash of the names, sizes and modification times of the 
 decoded again. The cache may be deleted at any time.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import json
@@ -16,14 +14,14 @@ import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
+lazy from filelock import lock_descriptor
 
 from unlocked._utils import cache
 from unlocked._utils.console import say
 
-T = TypeVar("T")
 FOLDER = ".decoded"  # hidden, so that it is not mistaken for a class
 
 
@@ -50,7 +48,7 @@ def load_value(files: Sequence[str], folder: Path, name: str, compute: Callable[
     return json.loads(stored or text())
 
 
-def load_path(
+def load_path[T](
     files: Sequence[str],
     folder: Path,
     name: tuple[str, str],
@@ -94,13 +92,11 @@ def _lock(folder: Path) -> Iterator[None]:
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("a") as file:
         with suppress(OSError, ImportError):  # Snakemake's own environment may lack the package
-            from filelock import lock_descriptor
-
             lock_descriptor(file.fileno())
         yield
 
 
-def _read_whole(path: Path, read: Callable[[Path], T]) -> T | None:
+def _read_whole[T](path: Path, read: Callable[[Path], T]) -> T | None:
     """Return the cached content, or None if it is missing or incomplete."""
     with suppress(OSError, ValueError, EOFError):
         return read(path) if path.exists() else None

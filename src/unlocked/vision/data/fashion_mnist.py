@@ -1,7 +1,5 @@
 """Fashion-MNIST."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 from pathlib import Path
@@ -91,6 +89,6 @@ def read_idx(path: Path, sha256: str | None) -> np.ndarray:
             raise ValueError("its SHA-256 is not that of the published file")
         if content[:3] != b"\0\0\x08":
             raise ValueError("it does not begin like an IDX file of bytes")
-        shape = np.frombuffer(content, ">u4", content[3], offset=4)
+        shape = np.frombuffer(content, ">u4", content[3], offset=4).tolist()
         # Copied, because torch needs writable memory.
         return np.frombuffer(content, np.uint8, offset=4 + 4 * content[3]).reshape(shape).copy()

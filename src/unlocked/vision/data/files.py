@@ -1,20 +1,17 @@
 """Functions shared by the readers of data sets: downloads, errors for damaged files, and safe reading of pickles."""
 
-from __future__ import annotations
-
 import mmap
 import pickle
 import pickletools
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
+lazy from PIL import Image
 
 from unlocked.errors import DataError, format_one_line
-
-T = TypeVar("T")
 
 
 @contextmanager
@@ -43,8 +40,6 @@ def explain_unreachable() -> Iterator[None]:
 
 def convert_colours(image: Any, mode: str) -> Any:
     """Convert a PIL image to 8 bits per channel in `mode` (`L` or `RGB`). Greyscale images of 16 bits are scaled."""
-    from PIL import Image
-
     if image.mode == "F" or (image.mode == "I" and image.format not in ("PNG", "PPM")):
         raise ValueError("it has 32 bits a channel: save it with 8")
     if image.mode.startswith("I"):
@@ -52,7 +47,7 @@ def convert_colours(image: Any, mode: str) -> Any:
     return image.convert(mode)
 
 
-def fetch(may: bool, missing: str, advice: str, download: Callable[[], T]) -> T:
+def fetch[T](may: bool, missing: str, advice: str, download: Callable[[], T]) -> T:
     """Download a data set if `may` is true.
 
     If it is false or the download fails, a `DataError` says what is missing and how to get it.

@@ -1,7 +1,5 @@
 """Downloads data sets from the Hugging Face hub, and checks that they have the original's pixels and labels."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -9,6 +7,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
+lazy import huggingface_hub
+lazy from tqdm import tqdm
 
 from unlocked._utils.atomic import write_atomically
 from unlocked._utils.console import say
@@ -61,13 +61,10 @@ REPOSITORIES = {
 
 def download_copy(name: str, root: Path, verify: bool) -> Read:
     """Download a data set into the hub's cache, check it, and only then copy it to where `images.find` looks."""
-    from huggingface_hub import hf_hub_download
-    from tqdm import tqdm
-
     about = DATASETS[name]
     repository = REPOSITORIES[name]
     say(f"downloading {about.title} from the Hugging Face hub, {repository.name}")
-    fetch = partial(hf_hub_download, repository.name, repo_type="dataset", revision=repository.revision)
+    fetch = partial(huggingface_hub.hf_hub_download, repository.name, repo_type="dataset", revision=repository.revision)
     # The library's own bar would show only on a terminal, and not through the workflow's pipe.
     files = [Path(fetch(f"{repository.folder}/{part}-00000-of-00001.parquet", tqdm_class=tqdm)) for part in PARTS]
     tables = [layouts.read_table([path]) for path in files]

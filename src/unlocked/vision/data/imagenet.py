@@ -4,8 +4,6 @@ The first and the last are published as image files, which `images.find` finds. 
 there are none.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,12 +1,12 @@
 """Imagenette."""
 
-from __future__ import annotations
-
 import gzip
 import re
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
+
+lazy from torchvision.datasets import utils
 
 from unlocked.errors import DataError
 from unlocked.vision.data import disk_cache, images
@@ -61,8 +61,6 @@ def imagenette(root: Path, download: bool, verify: bool) -> Read:
 
     `images.find` finds unpacked archives and copies. This function is only called if there are none.
     """
-    from torchvision.datasets import utils
-
     full = next(iter(ARCHIVES))
     archive = _find_archive(root) or root / full
     if not archive.is_file():

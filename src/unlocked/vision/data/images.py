@@ -4,8 +4,6 @@
 images are decoded once and cached (see `disk_cache`); large ones are decoded batch by batch from image files.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import itertools
@@ -19,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+lazy from PIL import Image, UnidentifiedImageError
 
 from unlocked.errors import DataError
 from unlocked.vision.data import disk_cache, layouts, viewer
@@ -221,8 +220,6 @@ def simplify_name(name: str) -> str:
 
 def _inspect_image(where: str, content: bytes, use: Any) -> Any:
     """Open an encoded image and return `use(image)`. Raises `DataError` with its location if it is damaged."""
-    from PIL import Image, UnidentifiedImageError
-
     with explain_unreadable(Path(where)):
         try:
             with Image.open(io.BytesIO(content)) as image:

@@ -3,8 +3,6 @@
 `tested` names the parts that can serve as test set (`test`, `val`), the preferred one first. No image is read here.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import unicodedata
@@ -15,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+lazy import pyarrow as pa
+lazy import pyarrow.parquet as pq
 
 from unlocked.errors import DataError
 from unlocked.vision.data.files import explain_unreadable
@@ -150,9 +150,6 @@ def _read_table_images(path: Path, column: str) -> Iterator[tuple[str, bytes]]:
 @contextmanager
 def _open_table(path: Path) -> Iterator[tuple[Any, Callable[[list[str]], Iterable[Any]]]]:
     """Open a table. Yields its schema, and a function that returns the given columns in batches of rows."""
-    import pyarrow as pa
-    import pyarrow.parquet as pq
-
     if path.suffix.lower() == ".parquet":
         with pq.ParquetFile(path) as file:
             yield file.schema_arrow, lambda columns: file.iter_batches(256, columns=columns)

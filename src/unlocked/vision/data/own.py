@@ -3,8 +3,6 @@
 A benchmark is refused if one file is wrong. Of own images, those that no viewer could show are left out and named.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import hashlib

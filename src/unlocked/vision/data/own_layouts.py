@@ -3,8 +3,6 @@
 Folders that fit none of the known layouts, or several, are refused: a wrong guess would give wrong classes.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence

@@ -4,13 +4,11 @@ To add a data set, write a function that reads it, decorate it with `data_set`, 
 folder. A user's folder of images needs no entry: its name is `folder:<name of the folder>`.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -21,10 +19,10 @@ AUGMENTATIONS = ("crop_flip", "none")
 FOLDER = "folder:"  # how the names of users' folders begin
 
 # Training or test set: images, uint8 (N, channels, size, size) or the paths of N files, and N integer labels from 0.
-Part: TypeAlias = tuple[np.ndarray, np.ndarray]
+type Part = tuple[np.ndarray, np.ndarray]
 # Training set, test set, where they were read from; for copies also how they differ from the original: `JPEG copies`.
-Read: TypeAlias = tuple[Part, Part, str] | tuple[Part, Part, str, str]
-Reader: TypeAlias = Callable[[Path, bool, bool], Read]  # arguments: root, download, verify, as in `load`
+type Read = tuple[Part, Part, str] | tuple[Part, Part, str, str]
+type Reader = Callable[[Path, bool, bool], Read]  # arguments: root, download, verify, as in `load`
 
 
 def _has_no_archive(_root: Path) -> bool:

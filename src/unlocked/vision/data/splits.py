@@ -5,8 +5,6 @@ Small images are kept on the device as uint8 (`Split`); ImageNet's image files a
 this seed, which seeds a CPU generator, so it is the same on every device and does not depend on earlier batches.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import io
 from collections.abc import Iterator, Sequence
@@ -14,21 +12,20 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
 
 import numpy as np
 import torch
 import torch.nn.functional as F
 from torch import Tensor
+lazy import PIL.Image
+lazy from PIL.Image import Image
+lazy from torchvision.transforms import functional
 
 from unlocked.vision.data import viewer
 from unlocked.vision.data.files import convert_colours, explain_unreadable
 
-if TYPE_CHECKING:
-    from PIL.Image import Image
-
-Indices: TypeAlias = Tensor | np.ndarray | Sequence[int]
-Scale: TypeAlias = tuple[float, ...]
+type Indices = Tensor | np.ndarray | Sequence[int]
+type Scale = tuple[float, ...]
 MAX_TABULATED_SIZE = 64  # pixels up to which all crops are kept in a table; at 224 it would take 2.6 GB
 
 
@@ -185,9 +182,6 @@ class StreamedSplit(_Batches):
 
     def _image(self, index: int, seed: int | None) -> np.ndarray:
         """Decode one image to uint8 (size, size, 3). It is augmented unless the seed is None."""
-        import PIL.Image
-        from torchvision.transforms import functional
-
         path = Path(self.files[index])
         with explain_unreadable(path):
             if self.as_shown:
@@ -214,8 +208,6 @@ class StreamedSplit(_Batches):
 
 def crop_centre(image: Image, size: int) -> np.ndarray:
     """Resize the shorter side of an image to 256/224 of `size`, and return its centre, uint8 (size, size, 3)."""
-    from torchvision.transforms import functional
-
     return np.asarray(functional.center_crop(functional.resize(image, round(size * 256 / 224)), [size, size]))
 
 

@@ -3,35 +3,32 @@
 This is for users' own images. Benchmarks are decoded as everybody decodes them, without any of this.
 """
 
-from __future__ import annotations
-
 import functools
 import importlib
 import io
 import os
+import threading
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import IO, TYPE_CHECKING, TypeAlias
+from typing import IO
 
 import numpy as np
+lazy import torch
+lazy from PIL import Image, ImageCms, ImageFile, ImageOps, JpegImagePlugin
+lazy from torch import Tensor
 
-if TYPE_CHECKING:
-    from PIL.Image import Image
-    from torch import Tensor
-
-Window: TypeAlias = tuple[float, float] | None  # the grey values of more than 8 bits that become black and white
+type Window = tuple[float, float] | None  # the grey values of more than 8 bits that become black and white
 FORMATS = ("PNG", "WEBP", "GIF", "BMP", "TIFF", "AVIF", "PPM", "JPEG2000", "HEIF")  # besides JPEG
 HEIF = (".heic", ".heif")
 END_MARKERS = (b"\xff\xd9", b"IEND\xaeB`\x82")  # of whole JPEG and PNG files
 MODES = {1: "L", 3: "RGB"}  # by the number of channels
 FULL_DECODE_PIXELS = 4096  # pixels; JPEG images with a shorter side below twice this can be decoded in full
+_PIXEL_LIMIT_LOCK = threading.Lock()  # Pillow's limit is global
 
 
 @functools.cache
 def list_formats() -> list[str]:
     """Return those of `FORMATS` that Pillow can read here. HEIF needs the optional package pillow-heif."""
-    from PIL import Image
-
     with suppress(ImportError):
         importlib.import_module("pillow_heif").register_heif_opener()
     Image.init()
@@ -44,16 +41,21 @@ def advise_on_formats(left_out: Iterable[str]) -> str:
     return "; for HEIC images, pip install pillow-heif" if needs_heif else ""
 
 
-def open_image(file: IO[bytes]) -> Image:
+def open_image(file: IO[bytes]) -> Image.Image:
     """Read the header of an image. A file that is none can raise any exception."""
-    from PIL import Image, JpegImagePlugin
-
     file.seek(0)
-    if (start := file.read(3)) == b"\xff\xd8\xff":
-        # `Image.open` refuses the 200 million pixels of some phones, which are never decoded in full here.
-        # The marker of the end lets the decoder finish a truncated file.
-        return JpegImagePlugin.JpegImageFile(io.BytesIO(start + file.read() + END_MARKERS[0]))
-    return Image.open(file, formats=list_formats())
+    is_jpeg = (start := file.read(3)) == b"\xff\xd8\xff"
+    with _PIXEL_LIMIT_LOCK:
+        if not is_jpeg:
+            return Image.open(file, formats=list_formats())
+        # Pillow refuses the 200 million pixels of some phones, which are never decoded in full here.
+        limit = Image.MAX_IMAGE_PIXELS
+        Image.MAX_IMAGE_PIXELS = None
+        try:
+            # The marker of the end lets the decoder finish a truncated file.
+            return JpegImagePlugin.JpegImageFile(io.BytesIO(start + file.read() + END_MARKERS[0]))
+        finally:
+            Image.MAX_IMAGE_PIXELS = limit
 
 
 def can_open(path: str) -> bool:
@@ -65,19 +67,19 @@ def can_open(path: str) -> bool:
     return False
 
 
-def read_headers(contents: Iterable[bytes]) -> Iterable[Image]:
+def read_headers(contents: Iterable[bytes]) -> Iterable[Image.Image]:
     """Yield those encoded images that can be opened."""
     for content in contents:
         with suppress(Exception):
             yield open_image(io.BytesIO(content))
 
 
-def is_deep(image: Image) -> bool:
+def is_deep(image: Image.Image) -> bool:
     """Return whether an image has grey values of more than 8 bits."""
     return image.mode[0] in "IF"
 
 
-def choose_window(images: Iterable[Image]) -> Window:
+def choose_window(images: Iterable[Image.Image]) -> Window:
     """Return one window for all deep images of a data set, so that a darker image stays darker; None if there are none.
 
     It begins at 0, unless there are negative values or its lower half would be empty. For integers it spans the 8, 10,
@@ -98,7 +100,7 @@ def choose_window(images: Iterable[Image]) -> Window:
     return black, max(high, black + 1)
 
 
-def is_blanked(image: Image, window: Window) -> bool:
+def is_blanked(image: Image.Image, window: Window) -> bool:
     """Return whether an image that was just opened is nearly blank because of its transparency or its depth."""
     has_16_bits = ";16" in str(getattr(image, "tile", ""))  # of colours, Pillow reads only the upper 8
     if not (has_16_bits or is_deep(image) or _is_transparent(image)):
@@ -109,18 +111,21 @@ def is_blanked(image: Image, window: Window) -> bool:
     return False
 
 
-def decode_to_8_bits(image: Image, channels: int = 3, least: int = FULL_DECODE_PIXELS, window: Window = None) -> Image:
+def decode_to_8_bits(
+    image: Image.Image, channels: int = 3, least: int = FULL_DECODE_PIXELS, window: Window = None
+) -> Image.Image:
     """Decode an image, or the first of several in a file, to 8 bits per channel.
 
     JPEG images are decoded at a half to an eighth of their size, which is faster, if `least` pixels remain on each
     side. A file that has nothing to show can raise any exception.
     """
-    from PIL import ImageOps
-
     image.draft(None, (least, least))
+    if isinstance(image, ImageFile.ImageFile) and image.format in ("PNG", "GIF", "BMP", "PPM"):
+        # Pillow keeps the rows of a truncated file only in memory that it had before.
+        ImageFile.ImageFile.load_prepare(image)
     try:
         image.load()
-    except (OSError, SyntaxError):
+    except OSError, SyntaxError:
         # Pillow's own switch for truncated files is global, and would hide damage to benchmarks.
         vars(image)["tile"] = []
         if image.getbbox() is None:
@@ -131,14 +136,11 @@ def decode_to_8_bits(image: Image, channels: int = 3, least: int = FULL_DECODE_P
     return _in_srgb(_on_white(_in_eight_bits(image, window)), profile).convert(MODES[channels])
 
 
-def crop_and_scale(image: Image, channels: int, size: int, window: Window, by_area: bool) -> np.ndarray:
+def crop_and_scale(image: Image.Image, channels: int, size: int, window: Window, by_area: bool) -> np.ndarray:
     """Return the central square of the decoded image, as uint8 (channels, size, size).
 
     With `by_area`, a square image is scaled like those of the benchmarks.
     """
-    import torch
-    from PIL.Image import Resampling
-
     if by_area and image.width == image.height:
         pixels = np.atleast_3d(np.array(decode_to_8_bits(image, channels, window=window))).transpose(2, 0, 1)
         return scale_by_area(torch.from_numpy(pixels)[None], size)[0].numpy()
@@ -146,27 +148,23 @@ def crop_and_scale(image: Image, channels: int, size: int, window: Window, by_ar
     side = min(image.size)
     left = (image.width - side) // 2
     top = (image.height - side) // 2
-    method = Resampling.BOX if side >= 2 * size else Resampling.BICUBIC
+    method = Image.Resampling.BOX if side >= 2 * size else Image.Resampling.BICUBIC
     square = image.resize((size, size), method, (left, top, left + side, top + side))
     return np.atleast_3d(np.asarray(square)).transpose(2, 0, 1)
 
 
 def scale_by_area(images: Tensor, size: int) -> Tensor:
     """Resize uint8 images (N, C, H, W) to size × size pixels by area interpolation."""
-    import torch
-
     parts = (torch.nn.functional.interpolate(part.float(), (size, size), mode="area") for part in images.split(4096))
     return torch.cat([part.round_().to(torch.uint8) for part in parts])
 
 
-def _read_values(image: Image) -> np.ndarray:
+def _read_values(image: Image.Image) -> np.ndarray:
     return np.nan_to_num(np.asarray(image), posinf=0, neginf=0)
 
 
-def _in_eight_bits(image: Image, window: Window) -> Image:
+def _in_eight_bits(image: Image.Image, window: Window) -> Image.Image:
     """Map a window of deep grey values to 8 bits. Without one, it is all 16 bits, or else the image's own range."""
-    from PIL import Image
-
     if not is_deep(image):
         return image
     values = _read_values(image)
@@ -177,23 +175,19 @@ def _in_eight_bits(image: Image, window: Window) -> Image:
     return Image.fromarray(levels.clip(0, 255).astype(np.uint8))
 
 
-def _is_transparent(image: Image) -> bool:
+def _is_transparent(image: Image.Image) -> bool:
     return image.mode in ("RGBA", "LA", "PA") or "transparency" in image.info
 
 
-def _on_white(image: Image) -> Image:
+def _on_white(image: Image.Image) -> Image.Image:
     """Replace transparent parts by white. The colours stored for them are arbitrary."""
-    from PIL import Image
-
     if not _is_transparent(image):
         return image
     return Image.alpha_composite(Image.new("RGBA", image.size, "white"), image.convert("RGBA")).convert("RGB")
 
 
-def _in_srgb(image: Image, profile: bytes | None) -> Image:
+def _in_srgb(image: Image.Image, profile: bytes | None) -> Image.Image:
     """Convert colours from an ICC profile, such as a phone's Display P3, to sRGB. Damaged profiles are ignored."""
-    from PIL import ImageCms
-
     if profile and image.mode in ("RGB", "CMYK", "P"):
         with suppress(ImageCms.PyCMSError, OSError, ImportError):
             source = ImageCms.ImageCmsProfile(io.BytesIO(profile))

@@ -1,7 +1,5 @@
 """Fixtures for tests of the `processes` engine: short runs on the digits, and trainings that end with the test."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Functions that drive trainings of the `processes` engine as the training loop does, and that check their counts."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from typing import Any

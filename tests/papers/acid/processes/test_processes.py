@@ -1,7 +1,5 @@
 """Tests whole runs of the `processes` engine: exact counts, conserved sums, and nothing left behind."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

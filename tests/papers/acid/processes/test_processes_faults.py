@@ -1,7 +1,5 @@
 """Tests how runs of the `processes` engine survive lost workers, a killed coordinator, SIGTERM and restarts."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

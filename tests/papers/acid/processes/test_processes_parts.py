@@ -1,7 +1,5 @@
 """Tests how runs of the `processes` engine are set up: under torchrun and srun, and on GPUs."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

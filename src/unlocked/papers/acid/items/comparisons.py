@@ -1,7 +1,5 @@
 """Our figures on the learning rate of A²CiD² and on the strength of its momentum."""
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Sequence
@@ -100,7 +98,8 @@ def draw_means(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: flo
     y = scale * table[key]
     deviation = scale * table[f"{key}_deviation"]
     place = NO_RATE * (1 + 0.6 * len(ax.containers))
-    ax.errorbar(x, y, yerr=deviation, markersize=3, elinewidth=0.7, **{"marker": "o"} | look)
+    look = {"marker": "o", **look}
+    ax.errorbar(x, y, yerr=deviation, markersize=3, elinewidth=0.7, **look)
     lost = table["diverged"] > 0
     cross = {"linestyle": "", "marker": "x", "color": look["color"]}
     ax.plot(x[lost & y.notna()], y[lost & y.notna()], markersize=6, **cross)

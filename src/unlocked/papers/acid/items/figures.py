@@ -3,8 +3,6 @@
 `configs/acid/items.yaml` describes the figures and lists their runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 
@@ -12,6 +10,7 @@ import networkx as nx
 import numpy as np
 import pandas as pd
 from matplotlib.axes import Axes
+lazy import scipy.stats
 
 from unlocked.gossip import schedule as schedules
 from unlocked.gossip import topology
@@ -163,8 +162,6 @@ def averagings_by_edge(
     name: str, workers: int, seed: int, gradients: int = 1000, clock: Clock = EXPONENTIAL
 ) -> pd.DataFrame:
     """Return counted and expected averagings per edge in so many `gradients` per worker, and a χ² test of them."""
-    import scipy.stats
-
     graph = topology.build(name, workers)
     counts = schedules.availability(graph, 1.0, workers * gradients, seed, clock).communications_per_edge()
     rates = topology.edge_rates(graph)

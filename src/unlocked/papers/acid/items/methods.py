@@ -1,7 +1,5 @@
 """Names and colours of methods, graphs and rates, and comparisons of runs, shared by all tables and figures."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence

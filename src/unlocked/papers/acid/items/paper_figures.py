@@ -3,8 +3,6 @@
 Each selects its curves from the runs that it gets, so a scale can give several figures the same runs.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import networkx as nx

@@ -1,7 +1,5 @@
 """The six tables of the A²CiD² paper, with our values beside the published ones. Our other tables are in `tables`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 `configs/acid/items.yaml` describes the tables and lists their runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

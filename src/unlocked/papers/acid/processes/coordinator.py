@@ -4,8 +4,6 @@ It calls the methods of each `Worker` by messages, one at a time, and has no thr
 gets the next few, so fast workers do more, and the others do those of a lost one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing.connection
 import signal

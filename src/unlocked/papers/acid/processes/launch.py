@@ -5,8 +5,6 @@ publishes its address, and nothing else, in torch's key-value store, which every
 The other ranks follow it: for each run they connect anew, prove that they know the user's key, and load the data.
 """
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

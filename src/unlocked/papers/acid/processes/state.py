@@ -1,7 +1,5 @@
 """The statistics of a worker, and the checkpoint of a process run."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

@@ -4,8 +4,6 @@ The steps of the loop are the gradients that workers report. For an evaluation o
 send their states; that time does not count as training.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import itertools
 import math
@@ -155,7 +153,7 @@ class ProcessTraining:
         if any(saved is not None and saved["x"].shape != self.start.shape for saved in state["states"].values()):
             raise ValueError(f"its workers have not {len(self.start)} parameters")
         tallies = {worker: Tally(**tally) for worker, tally in state["tallies"].items()}
-        self.progress = self.coordinator.progress = Progress(**state | {"tallies": tallies})
+        self.progress = self.coordinator.progress = dataclasses.replace(Progress(**state), tallies=tallies)
 
 
 def add_histograms(histograms: Iterable[list[int]]) -> list[int]:

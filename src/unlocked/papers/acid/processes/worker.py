@@ -1,7 +1,5 @@
 """A worker process: computes gradients in the main thread, while other threads average with its neighbours."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools
@@ -260,7 +258,7 @@ class AllReduceWorker(Worker):
         self._gradient = torch.zeros_like(self.vectors.x)
         model = self.networks.network(0)
         bind(model, self.vectors.read, self._gradient)
-        with warnings.catch_warnings():  # torch 2.14 deprecates `broadcast_buffers`, but 2.11 needs it
+        with warnings.catch_warnings():  # `broadcast_buffers` is deprecated, but its successor shares them at first
             warnings.simplefilter("ignore", FutureWarning)
             self._parallel = DistributedDataParallel(model, broadcast_buffers=False)
         return []

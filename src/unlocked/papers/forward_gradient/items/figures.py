@@ -1,7 +1,5 @@
 """Our figure of test accuracy against the learning rate."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pandas as pd

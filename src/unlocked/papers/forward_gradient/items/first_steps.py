@@ -1,7 +1,5 @@
 """Draws single runs on the published curves: the picture of the check."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pandas as pd
@@ -57,6 +55,5 @@ def draw_first_steps(points: pd.DataFrame) -> Canvas:
     style.set_panel_titles(
         axes, ["the whole net" if metric == "train_loss" else "the last block with a guess" for metric in metrics]
     )
-    keys = {"published": _DOTS, "ours, a line for each seed": {"linewidth": 0.8}}
-    overlay.add_legend(figure, keys, len(metrics))
+    overlay.add_legend(figure, {"published": _DOTS, "ours, a line for each seed": {"linewidth": 0.8}}, len(metrics))
     return figure

@@ -1,7 +1,5 @@
 """Names of spaces and methods, for tables, figures and reports. Loads no torch."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Draws our curves and the published ones, on the same axes or beside each other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ Blocks are counted from 0 here, as in the paper. Runs of the paper's size are dr
 others beside them.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pandas as pd
@@ -156,7 +154,7 @@ def local_guesses(numbers: pd.DataFrame, context: Context) -> Canvas:
                 ours, theirs = overlay.select_start(numbers, ours, theirs)
                 overlay.draw_published(column[row], theirs, along, ["auxiliary"], look, is_under=True)
             overlay.draw_ours(column[row], ours, metrics, along, ["auxiliary"], look)
-        for top, bottom, title, x in ((*column[:2], upper, along), (*column[2:], lower, "epoch")):
+        for (top, bottom), title, x in ((column[:2], upper, along), (column[2:], lower, "epoch")):
             top.set_title(f"{title}, block {block:.0f}")
             top.sharex(bottom)
             top.tick_params(labelbottom=False)

@@ -1,7 +1,5 @@
 """Builds the paper's own tables, 1 to 12, with the published values beside ours."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

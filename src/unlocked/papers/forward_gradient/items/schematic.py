@@ -1,7 +1,5 @@
 """Figure 1, a schematic of the method: blocks, a local guess, a Jacobian-vector product, and a projection."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 

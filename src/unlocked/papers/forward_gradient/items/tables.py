@@ -1,7 +1,5 @@
 """Names and order of the methods in tables, and our table on the size of the auxiliary nets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 
