@@ -59,7 +59,7 @@ PATH_BLOCKED = (errno.ENOTDIR, errno.EEXIST, errno.EISDIR, errno.ENAMETOOLONG, e
 NOT_WRITABLE = (errno.EROFS, errno.EACCES, errno.EPERM)  # read-only file system or no permission
 # torch reports failed writes as RuntimeError; these parts of the message identify them.
 TORCH_SHARED_MEMORY_ERROR = "unable to allocate shared memory"
-TORCH_SAVE_ERROR = "inline_container.cc"  # source file that torch.save names
+TORCH_SAVE_ERRORS = ("inline_container.cc", "iostream error")  # in the errors of a failed torch.save
 
 
 def to_storage_error(error: BaseException, folder: Path) -> StorageError | None:
@@ -71,7 +71,7 @@ def to_storage_error(error: BaseException, folder: Path) -> StorageError | None:
         larger = "the processes of a run share its images there: docker run --shm-size=8g, or mount it larger"
         return StorageError(f"/dev/shm: {os.strerror(errno.ENOSPC)}; {larger}")
     number = error.errno if isinstance(error, OSError) else None
-    if isinstance(error, RuntimeError) and TORCH_SAVE_ERROR in str(error):
+    if isinstance(error, RuntimeError) and any(text in str(error) for text in TORCH_SAVE_ERRORS):
         number = errno.ENOSPC if os.access(folder, os.W_OK) else errno.EROFS
     where = str(getattr(error, "filename", None) or folder)
     where = str(folder) if Path(where).is_relative_to(folder) else where
