@@ -14,6 +14,8 @@ A new guess only has to be registered:
                    trains_heads=True))
 """
 
+from __future__ import annotations  # `inspect.signature` would not find torch's names
+
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any

@@ -6,6 +6,8 @@
   this is the global target.
 """
 
+from __future__ import annotations  # `inspect.signature` would not find torch's names
+
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
