@@ -114,8 +114,8 @@ def test_all_are_told_if_the_transfers_keep_failing() -> None:
         scene.reply("shown", range(3))
         scene.reply("done", [2])
         scene.reply("broken", [1])
-    failures = {rank: verdict.failure for rank, verdict in scene.verdicts().items()}
-    assert failures == dict.fromkeys(range(3), "the transfers for the mean have failed (worker 1: cut)")
+    failed = Verdict("the transfers for the mean have failed (worker 1: cut)")  # its distance is NaN, so never equal
+    assert {rank: repr(verdict) for rank, verdict in scene.verdicts().items()} == dict.fromkeys(range(3), repr(failed))
 
 
 @pytest.mark.parametrize("back", [True, False])
