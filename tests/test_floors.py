@@ -107,6 +107,7 @@ CALL = "from unlocked.cli import main\ntry: main({0})\nexcept SystemExit: pass"
         (USE.format("unlocked.forward_gradient"), METHODS),
         (CALL.format(["--help"]), HELP),
         (CALL.format(["train", "--help"]), HELP),
+        ("from unlocked.gossip import options, rules; options.read_signature(rules.Acid)", "torch"),
         ("import unlocked.report.redraw, unlocked.report.runs_table", "scipy.stats scipy.optimize"),
     ],
 )

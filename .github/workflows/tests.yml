@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with: { python-version-file: .python-version }
-      - run: pip install "mkdocs-material>=9.5"
+      - run: pip install "mkdocs-material>=9.8"
       - name: documentation site; broken links are errors
         run: mkdocs build --strict
       - uses: actions/upload-artifact@v4

@@ -4,6 +4,8 @@ A registered rule is a value of the setting `method`, and trains in the simulato
 here as rules, to be read and subclassed; their runs use `Engine`, which does the same for many workers at once.
 """
 
+from __future__ import annotations  # else reading the options of a rule would import torch
+
 from collections.abc import Callable
 from typing import Any
 

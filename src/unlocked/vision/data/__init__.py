@@ -27,7 +27,6 @@ from unlocked.vision.data import images, own
 from unlocked.vision.data.files import explain_unreachable
 from unlocked.vision.data.registry import AUGMENTATIONS, DATASETS, Description, Part, choose_data_set
 from unlocked.vision.data.viewer import Window, scale_by_area
-lazy from unlocked.vision.data import splits
 lazy from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
 
 __all__ = ["AUGMENTATIONS", "DATASETS", "Dataset", "Description", "Split", "StreamedSplit", "load"]
@@ -198,7 +197,7 @@ def _build_split(
     images, labels = part
     style = torch.from_numpy(labels.astype(np.int64, copy=False)), about.mean, about.std, augmentation
     if not about.in_memory:
-        return splits.StreamedSplit(tuple(images), *style, size, threads, as_shown, window)
+        return StreamedSplit(tuple(images), *style, size, threads, as_shown, window)
     pixels = torch.from_numpy(images)
     padding = about.padding
     stored_size = images.shape[-1]
@@ -209,4 +208,4 @@ def _build_split(
         padding = padding and max(1, round(padding * size / about.size))
     # In bright images of low contrast, a black border would outweigh the content.
     pads_with_mean = about.is_folder and not about.legacy
-    return splits.Split(pixels if size == stored_size else scale_by_area(pixels, size), *style, padding, pads_with_mean)
+    return Split(pixels if size == stored_size else scale_by_area(pixels, size), *style, padding, pads_with_mean)

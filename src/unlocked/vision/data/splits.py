@@ -17,8 +17,7 @@ import numpy as np
 import torch
 import torch.nn.functional as F
 from torch import Tensor
-lazy import PIL.Image
-lazy from PIL.Image import Image
+lazy from PIL import Image
 lazy from torchvision.transforms import functional
 
 from unlocked.vision.data import viewer
@@ -187,7 +186,7 @@ class StreamedSplit(_Batches):
             if self.as_shown:
                 image = viewer.decode_to_8_bits(viewer.open_image(io.BytesIO(path.read_bytes())), window=self.window)
             else:
-                with PIL.Image.open(path) as opened:
+                with Image.open(path) as opened:
                     image = convert_colours(opened, "RGB")
         if seed is None:
             return crop_centre(image, self.size)
@@ -206,7 +205,7 @@ class StreamedSplit(_Batches):
         yield np.frombuffer("\n".join(lines).encode(), np.uint8)
 
 
-def crop_centre(image: Image, size: int) -> np.ndarray:
+def crop_centre(image: Image.Image, size: int) -> np.ndarray:
     """Resize the shorter side of an image to 256/224 of `size`, and return its centre, uint8 (size, size, 3)."""
     return np.asarray(functional.center_crop(functional.resize(image, round(size * 256 / 224)), [size, size]))
 

@@ -44,16 +44,16 @@ def advise_on_formats(left_out: Iterable[str]) -> str:
 def open_image(file: IO[bytes]) -> Image.Image:
     """Read the header of an image. A file that is none can raise any exception."""
     file.seek(0)
-    is_jpeg = (start := file.read(3)) == b"\xff\xd8\xff"
-    with _PIXEL_LIMIT_LOCK:
-        if not is_jpeg:
+    if (start := file.read(3)) != b"\xff\xd8\xff":
+        with _PIXEL_LIMIT_LOCK:
             return Image.open(file, formats=list_formats())
+    content = start + file.read() + END_MARKERS[0]  # the marker of the end lets the decoder finish a truncated file
+    with _PIXEL_LIMIT_LOCK:
         # Pillow refuses the 200 million pixels of some phones, which are never decoded in full here.
         limit = Image.MAX_IMAGE_PIXELS
         Image.MAX_IMAGE_PIXELS = None
         try:
-            # The marker of the end lets the decoder finish a truncated file.
-            return JpegImagePlugin.JpegImageFile(io.BytesIO(start + file.read() + END_MARKERS[0]))
+            return JpegImagePlugin.JpegImageFile(io.BytesIO(content))
         finally:
             Image.MAX_IMAGE_PIXELS = limit
 
