@@ -9,6 +9,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+import venv
 from pathlib import Path
 from types import ModuleType
 
@@ -155,8 +156,8 @@ def test_the_readme_trains_with_forward_gradients() -> None:
 def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path) -> None:
     """They run in a clone of the last commit.
 
-    The clone uses the environment of this test instead of a new one, runs one test instead of all, and installs
-    the package into a folder. `dry` only lists the jobs of the first command.
+    `python3` has no packages, like a new user's. The clone uses the environment of this test instead of a new one, runs
+    one test instead of all, and installs the package into a folder. `dry` only lists the jobs of the first command.
     """
     first, *lines = [
         line.partition(" #")[0].strip() for text in blocks(ROOT / "README.md", "") for line in text.splitlines()
@@ -176,7 +177,9 @@ def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path
         "python3 reproduce.py test": " -n 0 tests/test_docs.py::test_versions_agree",
         "pip install .": " --no-deps --no-build-isolation --no-index --target installed",
     }
-    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+    venv.create(tmp_path / "bare", symlinks=True)
+    folders = [tmp_path / "bare" / "bin", Path(sys.executable).parent, os.environ["PATH"]]
+    environment = os.environ | {"PATH": os.pathsep.join(map(str, folders))}
     for line in lines:
         done = subprocess.run(line + more.get(line, ""), shell=True, cwd=clone, env=environment, capture_output=True)
         assert done.returncode == 0, (line, done.stdout.decode()[-2000:], done.stderr.decode()[-2000:])

@@ -72,6 +72,11 @@ def requirements(wheel: Path) -> dict[str, str]:
     return dict(zip(names, extras, strict=True))
 
 
+def list_optional_modules(wheel):
+    names = {name.replace("-", "_") for name, extra in requirements(wheel).items() if extra} - NEEDED
+    return names | {"sklearn", "PIL", "yaml"}
+
+
 def test_the_wheel_brings_what_the_methods_need_and_an_extra_the_rest(wheel: Path) -> None:
     asked = requirements(wheel)
     assert {name for name, extra in asked.items() if not extra} == NEEDED
@@ -102,16 +107,14 @@ def python(site: Path, tmp_path: Path) -> Callable[..., subprocess.CompletedProc
 
 
 def test_the_methods_work_with_nothing_else(wheel: Path, site: Path, python: Callable) -> None:
-    refused = {name.replace("-", "_") for name, extra in requirements(wheel).items() if extra} - NEEDED
-    refused |= {"sklearn", "PIL", "yaml"}
-    done = python("-c", f"REFUSED = {refused!r}\n{SCRIPT}")
+    done = python("-c", f"REFUSED = {list_optional_modules(wheel)!r}\n{SCRIPT}")
     assert done.returncode == 0, done.stderr
     assert done.stdout.strip().startswith(str(site))
 
 
-def test_without_the_extra_a_command_says_what_to_install(python: Callable) -> None:
+def test_without_the_extra_a_command_says_what_to_install(wheel: Path, python: Callable) -> None:
     """Every command except `bench`, `--help` and `--version` exits with 2 and one line that says what to install."""
-    hidden = "import sys; sys.modules |= dict.fromkeys(['yaml', 'pandas', 'snakemake', 'sklearn', 'psutil'])"
+    hidden = f"import sys; sys.modules |= dict.fromkeys({list_optional_modules(wheel)!r})"
     call = "from unlocked import cli; [print(cli.main(line.split()), file=sys.stderr) for line in {0!r}]"
     words = {"data": "data digits", "train": "train my.yaml", "item": "item acid_figure_1", "evaluate": "evaluate run"}
     words["study"] = "study my.yaml"

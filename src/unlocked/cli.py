@@ -1,7 +1,7 @@
 """Defines the commands of the `unlocked` program, some of which are also called by the workflow.
 
 Each command is a function in `GROUPS`, with the names of its options. Its docstring is its help text. Imports are lazy,
-so that `--help` is fast.
+so that `--help` is fast, and so that `reproduce.py` can import this module before any package is installed.
 """
 
 import argparse
@@ -20,7 +20,6 @@ from typing import Any, NoReturn
 from unlocked import __version__
 from unlocked._utils import paths
 from unlocked._utils.console import say
-from unlocked._utils.units import human_time
 from unlocked.errors import (
     DataError,
     Interrupted,
@@ -32,6 +31,7 @@ from unlocked.errors import (
     to_storage_error,
 )
 lazy from unlocked import launcher
+lazy from unlocked._utils.units import human_time
 lazy from unlocked.analysis import claims as claim_tests
 lazy from unlocked.analysis import power
 lazy from unlocked.items.copies import note_copies

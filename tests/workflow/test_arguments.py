@@ -72,6 +72,14 @@ def test_help_needs_no_environment():
     assert "making .venv" not in said
 
 
+@pytest.mark.parametrize("line", ["", "check", "doctor", "report --scale photographs", "test"])
+def test_a_python_without_packages_gets_as_far_as_the_installation(line):
+    stop = "import sys, reproduce; reproduce.make_environment = lambda *_: sys.exit('installs'); reproduce.main()"
+    words = [sys.executable, "-E", "-S", "-c", stop, *line.split()]
+    done = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, timeout=60)
+    assert done.stderr.strip() == "installs"
+
+
 def test_an_old_environment_makes_its_successor(tmp_path):
     """`.venv/bin/python reproduce.py` can replace the environment it runs in, as it must when the lock file changes."""
     shutil.copy(ROOT / "reproduce.py", tmp_path)
