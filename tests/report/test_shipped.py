@@ -13,6 +13,7 @@ from scales import read_plan
 from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
+from unlocked.planning.shipped_files import list_packs, read_packed_ids
 from unlocked.report import gallery, runs_table
 from unlocked.report.sources import Sources, describe_item, read_runs
 from unlocked.store.integrity import folder_of
@@ -50,6 +51,16 @@ def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     assert marks == Counter({"": len(first), "history:retrained": len(own.retrained)})
     digests = {one.run_id: runs_table.digest_history(one.history) for one in first}
     assert digests == listed.drop([*own.retrained]).to_dict()
+
+
+@pytest.mark.parametrize("folder", ["reduced", "photographs", "partial/paper"])
+def test_no_shipped_archive_is_replaced_whole_by_later_ones(folder):
+    """Such an archive only takes room in every clone and wheel: delete it."""
+    later = set()
+    for pack in reversed(list_packs(FIGURES / folder / "runs.csv")):
+        ids = read_packed_ids(pack)
+        assert ids - later, pack
+        later |= ids
 
 
 def test_a_users_table_of_the_papers_scale_is_apart_from_the_shipped_one(tmp_path):
