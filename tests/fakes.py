@@ -367,7 +367,7 @@ def wandb_server() -> Iterator[tuple[str, WandbServer]]:
 def wandb_here(patch: pytest.MonkeyPatch, home: Path) -> Iterator[WandbServer]:
     """Run a fake W&B server to which W&B in this process connects, with a fake API key; yields the `WandbServer`."""
     with wandb_server() as (address, fake):
-        for name, value in {"BASE_URL": address, "API_KEY": "k" * 40, "ERROR_REPORTING": "false"}.items():
+        for name, value in {"BASE_URL": address, "API_KEY": "k" * 40}.items():
             patch.setenv(f"WANDB_{name}", value)
         patch.setenv("HOME", str(home))
         wandb.teardown()

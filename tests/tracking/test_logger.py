@@ -358,6 +358,19 @@ def test_an_upload_that_takes_too_long(
     assert_is_whole(server, plan, results)
 
 
+def test_a_default_training_sends_nothing(tiny_run, config_file, tmp_path, monkeypatch):
+    """W&B's client would report its own use to the server, even of an offline run."""
+    run = tiny_run({"runtime.wandb": "offline"})
+    line = [sys.executable, "-m", "unlocked", "train", config_file(run), "--results", tmp_path]
+    kept = {name: value for name, value in os.environ.items() if not name.startswith("WANDB_")}
+    requests = []
+    with wandb_server() as (address, server):
+        monkeypatch.setattr(server, "take", lambda path, _: requests.append(path))
+        subprocess.run(line, env=kept | {"HOME": str(tmp_path), "WANDB_BASE_URL": address}, check=True, timeout=300)
+    assert list(integrity.folder_of(tmp_path, run).glob("wandb/offline-run-*/*.wandb"))
+    assert requests == []
+
+
 def test_online_without_a_key_on_a_terminal(tiny_run: MakeRun, config_file: Callable, tmp_path: Path) -> None:
     """Without a key W&B does not prompt for one: the run is kept offline, and one line says so."""
     run = tiny_run({"runtime.wandb": "online"})
@@ -365,7 +378,7 @@ def test_online_without_a_key_on_a_terminal(tiny_run: MakeRun, config_file: Call
     line = [sys.executable, "-m", "unlocked", "train", config_file(run), "--results", tmp_path]
     kept = {name: value for name, value in os.environ.items() if not name.startswith("WANDB_")}
     with wandb_server() as (address, _):
-        own = kept | {"HOME": str(tmp_path), "WANDB_BASE_URL": address, "WANDB_ERROR_REPORTING": "false"}
+        own = kept | {"HOME": str(tmp_path), "WANDB_BASE_URL": address}
         # The measurements would fill the terminal's buffer, which is small on macOS.
         subprocess.run(line, stdin=theirs, stdout=subprocess.DEVNULL, stderr=theirs, env=own, check=True, timeout=300)
     said = os.read(ours, 2**16).decode()

@@ -40,7 +40,6 @@ LEET = Path(sys.executable).with_name("wandb")
 def no_key(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Make sure that no test finds an API key, or a server if it looks for one."""
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
-    monkeypatch.setenv("WANDB_ERROR_REPORTING", "false")
     logger.is_reachable.cache_clear()
     with socket.socket() as taken:  # a port without a server
         taken.bind(("127.0.0.1", 0))
