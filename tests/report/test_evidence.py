@@ -97,6 +97,8 @@ def test_a_further_packed_run_gets_a_row_and_a_curve(tmp_path):
     assert "|*49.6 ± 0.9*|50.0|met|1|0|" in text
     assert "|*78.5 ± 0.3*|83.3|missed|0|4|" in text
     assert "|*83.5 ± 0.4*|83.7|met|0|0|" in text
+    assert "|*93.0 ± 0.4*|93.0|met|0|6|" in text
+    assert "|*49.6 ± 0.9*|49.4|met|0|6|" in text
     published = overview.list_training_points(trainings).query("kind == 'published'")
     assert {78.5, 49.6} <= {*published["percent"]}
 
