@@ -285,12 +285,13 @@ def test_the_narrow_ring_is_drawn_from_the_shipped_runs_and_hours_train_the_othe
     assert {(run.get("method"), run.get("rate")) for run in chosen} == {("allreduce", None), ("baseline", 2)}
 
 
-def test_tables_are_drawn_without_any_run(results):
+def test_tables_are_drawn_without_any_run_of_ones_own(results):
     results.mkdir()
     for item in read_plan("paper").items.values():
         if item.cells and item.runs and item.config.kind == "table":
             table = build.draw_item(item, load_context(item, read_plan("paper"), results))
-            assert re.fullmatch(r"not run|epoch \S+ of \d+", table.rows[0][1]), item.name
+            first_cell = r"93\.0" if item.name == "forward_gradient_table_8" else r"not run|epoch \S+ of \d+"
+            assert re.fullmatch(first_cell, table.rows[0][1]), item.name
 
 
 def test_agreement_counts_shared_runs_once(results):
