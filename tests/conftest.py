@@ -100,6 +100,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: (item.path.name != "test_items.py", item.path not in long))
 
 
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("gpu"):
+        import torch
+
+        if not torch.cuda.is_available():
+            pytest.skip("needs a GPU")
+
+
 @pytest.fixture(scope="session")
 def golden() -> dict[str, Any]:
     """Return reference numbers computed with the code released with the A²CiD² paper."""
@@ -166,3 +174,14 @@ def config_file(tmp_path: Path) -> Callable[[Run], Path]:
         return path
 
     return write
+
+
+@pytest.fixture(autouse=True)
+def without_tf32(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Let tests on a real GPU convolve in float32, so that it differs from a CPU only by rounding."""
+    with contextlib.ExitStack() as stack:
+        if request.node.get_closest_marker("gpu"):
+            import torch
+
+            stack.enter_context(torch.backends.cudnn.flags(enabled=True, allow_tf32=False))
+        yield

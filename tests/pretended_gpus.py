@@ -138,7 +138,7 @@ def functions_of_cuda(used):
     constants |= {"memory_allocated": 0, "max_memory_allocated": 0, "get_rng_state": None, "set_rng_state": None}
     constants |= {"get_device_properties": SimpleNamespace(name="pretended", total_memory=40 * 10**9)}
     constants |= {"is_bf16_supported": True, "stream": contextlib.nullcontext(), "is_current_stream_capturing": False}
-    constants |= {"device": contextlib.nullcontext()}
+    constants |= {"device": contextlib.nullcontext(), "mem_get_info": (40 * 10**9, 40 * 10**9)}
     constants |= dict.fromkeys(("Stream", "Event", "current_stream"), mock.Mock())
     return {name: lambda *_, value=value, **__: value for name, value in constants.items()} | {
         "default_generators": (Generator("cuda:0"), Generator("cuda:1")),

@@ -4,6 +4,7 @@ import argparse
 import importlib
 import json
 import math
+import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -20,6 +21,8 @@ from unlocked.forward_gradient import per_sample
 from unlocked.forward_gradient.memory import peak_bytes
 from unlocked.papers.acid.training import GossipTraining
 from unlocked.planning.config import ROOT
+from unlocked.planning.selection import select_cells
+from unlocked.report.accuracies import list_accuracy_cells
 
 SPACES = ("activity", "averaged", "per_sample")
 PROMISED = {
@@ -142,46 +145,31 @@ def test_ratio_is_the_median_of_turns(script: Callable[[str], Any]) -> None:
 # The GPU script
 
 
-@pytest.fixture
-def gpu(script: Callable[[str], Any]) -> Any:
-    return script("gpu")
+def run_gpu_script(folder: Path, *arguments: str) -> subprocess.CompletedProcess:
+    line = [sys.executable, ROOT / "benchmarks" / "gpu.py", "--results", folder, *arguments]
+    return subprocess.run(line, capture_output=True, text=True, env=os.environ | {"CUDA_VISIBLE_DEVICES": ""})
 
 
-def written(gpu: Any, monkeypatch: pytest.MonkeyPatch, folder: Path, *arguments: str) -> dict[str, Any]:
-    """Run the GPU script with these arguments, and return the tables that it writes."""
-    monkeypatch.setattr(sys, "argv", ["gpu.py", "--results", str(folder), *arguments])
-    gpu.pages.write("gpu", gpu.TEXT, gpu.measure, size="papers", device="cuda")
-    return json.loads((folder / "gpu.json").read_text())
+def test_the_gpu_script_has_a_cell_of_every_table_with_accuracies(script: Callable[[str], Any]) -> None:
+    gpu = script("gpu")
+    plan = read_plan("paper")
+    selected = [cell for words in (gpu.HEADLINES | gpu.CELLS).values() for cell in select_cells(plan, words)]
+    assert len(selected) == len(gpu.NAMES)
+    assert {cell.item.name for cell in selected} == {
+        name for name, item in plan.items.items() if item.config.kind == "table" and list_accuracy_cells(item)
+    }
 
 
-def test_every_table_is_measured(gpu: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """All cells, executions and methods have a measured time.
-
-    The table of hours covers every run of both scales, and its measured hours differ from the estimated ones wherever a
-    data set is used.
-    """
-    monkeypatch.setitem(gpu.SIZES, "tiny", gpu.Size(3, 2, (2,), 16, 8, 8, 1 / 16, 2))
-    found = written(gpu, monkeypatch, tmp_path, "--size", "tiny", "--device", "cpu")
-    assert [row["cell"] for row in found["cells"]] == 2 * ["bare gradient", "allreduce", "baseline", "acid"]
-    ways = {(row["network"], row["way"]) for row in found["executions"]}
-    assert ways >= {(network, way) for network in ("mlp", "conv") for way in ("bare gradient", "loop", "batched")}
-    assert [row["step"] for row in found["forward"]] == list(gpu.METHODS)
-    for table in ("cells", "executions", "large", "forward"):
-        assert all(0 < row["ms per gradient"] < math.inf for row in found[table])
-    whole = {scale: [row for row in found["hours"] if row["scale"] == scale] for scale in ("gpu", "paper")}
-    for scale, rows in whole.items():
-        assert sum(row["runs"] for row in rows) == len(read_plan(scale).runs)
-        assert all((row["measured hours"] != row["estimated hours"]) == (row["data"] != "none") for row in rows)
-    page = (tmp_path / "gpu.md").read_text()
-    assert "no GPU: a trial of the script" in page
-    assert "{" not in page
+@pytest.mark.long
+def test_the_gpu_script_times_a_run_beside_its_peer(tmp_path: Path) -> None:
+    done = run_gpu_script(tmp_path, "--size", "tiny", "--device", "cpu", "--cases", "ring_64")
+    [row] = json.loads((tmp_path / "gpu.json").read_text())["headlines"]
+    assert all(0 < row[name] < math.inf for name in ("compiled (ms)", "plain (ms)", "peer (ms)", "run / peer")), done
+    assert "{" not in (tmp_path / "gpu.md").read_text()
 
 
-@pytest.mark.skipif(torch.cuda.is_available(), reason="there is a GPU")
-def test_without_a_gpu_one_line_says_so(gpu: Any, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    with pytest.raises(SystemExit, match="no usable GPU") as stopped:
-        written(gpu, monkeypatch, tmp_path)
-    assert "\n" not in str(stopped.value)
-    with pytest.raises(SystemExit, match="must be one of papers, tiny"):
-        written(gpu, monkeypatch, tmp_path, "--size", "huge", "--device", "cpu")
+@pytest.mark.parametrize("arguments", [(), ("--size", "huge", "--device", "cpu")])
+def test_the_gpu_script_refuses_in_one_line(arguments: tuple[str, ...], tmp_path: Path) -> None:
+    done = run_gpu_script(tmp_path, *arguments)
+    assert (done.returncode, len(done.stderr.splitlines())) == (1, 1)
     assert not list(tmp_path.iterdir())

@@ -51,7 +51,7 @@ def step_(
     parameters: dict[str, Tensor],
     gradients: dict[str, Tensor],
     buffers: dict[str, Tensor],
-    lr: float,
+    lr: float | Tensor,
     momentum: float,
     decay: float,
 ) -> None:
@@ -66,7 +66,11 @@ def step_(
         torch._foreach_mul_([buffers[name] for name in buffered], momentum)
         torch._foreach_add_([buffers[name] for name in buffered], [directions.pop(name) for name in buffered])
     buffers.update(directions)
-    torch._foreach_add_(tensors, [buffers[name] for name in parameters], alpha=-lr)
+    steps = [buffers[name] for name in parameters]
+    if isinstance(lr, Tensor):
+        torch._foreach_sub_(tensors, torch._foreach_mul(steps, lr))
+    else:
+        torch._foreach_add_(tensors, steps, alpha=-lr)
 
 
 def pop_mean_loss_(losses: Tensor) -> float | None:

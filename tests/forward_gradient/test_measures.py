@@ -52,7 +52,7 @@ def test_zero_vectors_give_a_zero_cosine_and_no_ratio() -> None:
     assert found["norm_ratio"].isnan().all()
     alignment = measures.Alignment(spaces.Activity(averaged=False))
     alignment.add("output", target, guess, torch.zeros(2))
-    recorded = alignment.measures(0)
+    recorded = measures.to_floats(alignment.measures(0))
     assert ("norm_ratio", 0) not in recorded
     assert recorded["guess_norm", 0] == pytest.approx(3**0.5)
 

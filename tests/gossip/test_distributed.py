@@ -358,7 +358,7 @@ def test_interfaces() -> None:
         wire.interface_address("nosuch0")
 
 
-@pytest.mark.skipif(not torch.cuda.is_available(), reason="needs a GPU")
+@pytest.mark.gpu
 def test_a_trace_shows_gossip_beside_gradients(tmp_path: Path) -> None:
     """On a GPU the copies and updates of gossip overlap in time with the computation of gradients."""
     rounds = 30

@@ -127,8 +127,6 @@ REFUSED: list[tuple[dict[str, Any], list[str]]] = [
     (FORWARD | {"optim.batch_size": 33, **SCARCE}, ["optim.batch_size = 33", "32"]),
     (FORWARD | {"optim.batch_size": 8, "measure.batch_size": 17, **SCARCE}, ["measure.batches = 2", "34 images of 32"]),
     (FORWARD | {"mode": "forward_mode", "runtime.precision": "bfloat16"}, ["runtime.precision = 'bfloat16'"]),
-    (FORWARD | {"mode": "forward_mode", "runtime.compile": True}, ["runtime.compile = True"]),
-    (FORWARD | {"space": "weight", "averaged": False, "runtime.compile": True}, ["runtime.compile = True"]),
 ]
 
 

@@ -52,8 +52,12 @@ def test_recording_changes_no_weight_and_survives_a_pause(tmp_path):
 def test_the_recorded_cosine_is_the_measured_one(space):
     run = run_from(TINY | {"space": space})
     training = runner.build_training(run, runner.load_data(runner.data_key(run)))
-    cheap = network.estimate_gradients(training.net, run, *training.batch(0), cosines=True).cosines
-    measures = network.estimate_gradients(training.net, run, *training.batch(0), measure=True).measures
+    cheap = network.estimate_gradients(
+        training.net, run, *training.batch(0), network.make_noise(run), cosines=True
+    ).cosines
+    measures = network.estimate_gradients(
+        training.net, run, *training.batch(0), network.make_noise(run), measure=True
+    ).measures
     prefix = "cosine/" if space == "weight" else "cosine"
     for block in range(7):
         values = [value for (name, place), value in measures.items() if place == block and name.startswith(prefix)]

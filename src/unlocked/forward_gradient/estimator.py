@@ -32,6 +32,7 @@ from unlocked.errors import SettingError
 from unlocked.forward_gradient import forward_mode, guesses, measures, passes, repeated_passes, spaces, span
 from unlocked.forward_gradient.checkpoints import never_reentrant
 from unlocked.forward_gradient.guesses import Draw
+from unlocked.forward_gradient.measures import Measured, Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
 from unlocked.forward_gradient.projection import coefficient
@@ -55,7 +56,7 @@ class Estimate:
         coefficients: Keyed by `blocks.<k>.<tensor>`, where the tensor is a parameter's name or `output`. The shape is
             (N,) with one coefficient per sample, else (); with several tangents, these are an additional first
             dimension. With `span`, the projection on the span counts as the guess, and its coefficients are 1.
-        measures: Values keyed by (metric, block), see `measures`. Empty unless requested.
+        measured: Tensors of one value, keyed by (metric, block); `measures` has them as numbers. Empty by default.
         notes: What was computed in an unusual way, such as layers whose per-sample gradients come from torch.func.
         probe_losses: The loss of every probe, or None without probes.
         probe_correct: The number of correct predictions of every probe, or None without probes.
@@ -66,11 +67,16 @@ class Estimate:
     losses: Tensor
     correct: Tensor
     coefficients: Tensors
-    measures: measures.Measures
+    measured: Measured
     notes: tuple[str, ...]
     probe_losses: Tensor | None = None
     probe_correct: Tensor | None = None
     cosines: dict[int, Tensor] = field(default_factory=dict)
+
+    @functools.cached_property
+    def measures(self) -> Measures:
+        """The finite values of `measured`, as numbers."""
+        return measures.to_floats(self.measured)
 
 
 def estimate(
@@ -220,7 +226,7 @@ class _Estimation:
         self.gradients: Tensors = {}
         self.coefficients: Tensors = {}
         self.true_gradients: Tensors = {}  # only if the estimate is measured
-        self.measured: measures.Measures = {}
+        self.measured: Measured = {}
         self.postponed: list[BlockPass] = []  # blocks that still need their estimates
 
     def _check_nets(self) -> None:

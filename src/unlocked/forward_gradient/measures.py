@@ -16,6 +16,7 @@ from unlocked.forward_gradient.projection import upcast
 from unlocked.forward_gradient.spaces import Space, Vector
 
 Measures = dict[tuple[str, int], float]
+Measured = dict[tuple[str, int], Tensor]  # the same, before Python has waited for the values
 ALL_BLOCKS = -1  # the block index that stands for all estimated blocks together
 QUANTILES = (0.1, 0.5, 0.9)
 
@@ -126,7 +127,7 @@ class Alignment:
             )
             self.sums[name] = _stack_products((left * right).sum(), (left * left).sum(), (right * right).sum())
 
-    def measures(self, block: int) -> Measures:
+    def measures(self, block: int) -> Measured:
         """Return all metrics, keyed by (metric, block); none if the block has no vectors."""
         if not self.rows:
             return {}
@@ -146,10 +147,10 @@ class Alignment:
         ratios = torch.cat([compared["norm_ratio"] for compared in by_tensor.values()])
         for metric, values in (("coefficient", coefficients), ("norm_ratio", ratios)):
             metrics |= {f"{metric}_q{round(100 * q)}": values.nanquantile(q) for q in QUANTILES}
-        return _to_floats(metrics, block)
+        return {(name, block): value for name, value in metrics.items()}
 
 
-def measure_error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[str, Tensor]) -> Measures:
+def measure_error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[str, Tensor]) -> Measured:
     """Compare the estimated parameter gradients of one block, or of `ALL_BLOCKS`, with the true ones.
 
     The metrics are `estimate_cosine`, `estimate_relative_error` (‖estimate - gradient‖ / ‖gradient‖) and
@@ -170,7 +171,7 @@ def measure_error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[
     for name in gradient if block != ALL_BLOCKS else ():
         compared = compare(*(side[name].to_dense().reshape(1, -1) for side in (gradient, estimate)))
         metrics[f"estimate_cosine/{name}"] = compared["cosine"]
-    return _to_floats(metrics, block)
+    return {(name, block): value for name, value in metrics.items()}
 
 
 def _stack_products(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
@@ -182,7 +183,7 @@ def _stack_products(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
     return torch.stack([values.reshape(-1) for values in (product, target, guess, difference)])
 
 
-def _to_floats(metrics: Mapping[str, Tensor], block: int) -> Measures:
-    """Convert values to floats keyed by (metric, block). Drops infinite values and NaN, e.g. ratios to a zero norm."""
-    values = torch.stack([value.reshape(()) for value in metrics.values()]).tolist()
-    return {(name, block): value for name, value in zip(metrics, values, strict=True) if abs(value) < float("inf")}
+def to_floats(measured: Measured) -> Measures:
+    """Convert values to floats. Drops infinite values and NaN, e.g. ratios to a zero norm."""
+    values = torch.stack([value.reshape(()) for value in measured.values()]).tolist() if measured else []
+    return {key: value for key, value in zip(measured, values, strict=True) if abs(value) < float("inf")}

@@ -39,8 +39,8 @@ class Engine:
         batched: Whether the gradients of several workers are computed in one operation.
         read_at_start: Whether a gradient is taken at the parameters from when its computation began. They are then kept
             in `read`; otherwise `read` is `x`.
-        read_averagings: Whether averagings update `read`, too. A gradient then sees x as it is stored: after the
-            averagings since the worker's last step, and before the mixing of this step.
+        read_averagings: Whether that gradient also sees the averagings since then. It is then taken at x as it is
+            stored, before the mixing of its step, so `read` is `x` again.
     """
 
     def __init__(
@@ -59,10 +59,10 @@ class Engine:
         self.dynamics = dynamics
         self.batched = batched
         self.x = start
-        self.x_tilde = start.clone() if constants.momentum else start.new_empty(len(start), 0)
-        self.read = start.clone() if read_at_start else start
-        self._read_averagings = read_at_start and read_averagings
-        self.m = torch.zeros_like(start)
+        self.x_tilde = self._copy_rows(start) if constants.momentum else start.new_empty(len(start), 0)
+        self.read = self._copy_rows(start) if read_at_start and not read_averagings else start
+        self.reads_mixed = not read_at_start  # whether a step's mixing comes before its gradient
+        self.m = self._copy_rows(start).zero_()
         self.rows = list(zip(self.x, self.x_tilde, self.m, strict=True))
         # Long vectors are updated one worker at a time, so that they stay in the processor's cache.
         self.together = batched and (start.is_cuda or start.shape[1] <= MAX_JOINT_LENGTH)
@@ -75,12 +75,14 @@ class Engine:
         self.losses = torch.zeros(2, dtype=torch.float64, device=start.device)
         self.total = self.losses[0]
 
+    @staticmethod
+    def _copy_rows(matrix: Tensor) -> Tensor:
+        return matrix.clone()
+
     def execute(self, events: Schedule, gradients: np.ndarray, averagings: np.ndarray, source: GradientSource) -> None:
         """Execute one level of `events`, given the indices of its gradients and of its communications."""
         if len(averagings):
             self.communicate(events.i[averagings], events.j[averagings], events.time[averagings])
-            for worker in (*events.i[averagings], *events.j[averagings]) if self._read_averagings else ():
-                self.read[worker] = self.x[worker]
         if len(gradients):
             self.compute(events.i[gradients], events.time[gradients], source)
 
@@ -103,7 +105,7 @@ class Engine:
         rows = self._rows(workers)
         x, x_tilde, m = (matrix.index_select(0, rows) for matrix in (self.x, self.x_tilde, self.m))
         mix_(x, x_tilde, self.constants.eta, self._column(elapsed))
-        read = x if self.read is self.x else self.read.index_select(0, rows)
+        read = x if self.reads_mixed else self.read.index_select(0, rows)
         gradients, losses = source.stacked(workers.tolist(), steps, read)
         optim.momentum_(m, gradients, x, self.sgd.decay, self.sgd.momentum)
         descend_(x, x_tilde, m, self.constants, self._column(rates))
@@ -117,15 +119,30 @@ class Engine:
         self, workers: np.ndarray, steps: list[int], elapsed: np.ndarray, rates: list[float], source: GradientSource
     ) -> None:
         numbers = workers.tolist()
-        for i, time in zip(numbers, elapsed.tolist(), strict=True):
-            x, x_tilde, _ = self.rows[i]
-            mix_(x, x_tilde, self.constants.eta, time)
-        for i, gradient, rate in zip(numbers, self.take_gradients(numbers, steps, source), rates, strict=True):
-            x, x_tilde, m = self.rows[i]
-            optim.momentum_(m, gradient, x, self.sgd.decay, self.sgd.momentum)
-            descend_(x, x_tilde, m, self.constants, rate)
-            if self.read is not self.x:
-                self.read[i] = x
+        times = elapsed.tolist()
+        for i, time in zip(numbers, times, strict=True):
+            self._prepare_gradient(i, time)
+        gradients = self.take_gradients(numbers, steps, source)
+        for step in zip(numbers, gradients, times, rates, strict=True):
+            self._apply_gradient(*step)
+
+    def _prepare_gradient(self, worker: int, elapsed: Any) -> None:
+        if self.reads_mixed:
+            x, x_tilde, _ = self.rows[worker]
+            mix_(x, x_tilde, self.constants.eta, elapsed)
+
+    def _apply_gradient(self, worker: int, gradient: Tensor, elapsed: Any, rate: Any) -> None:
+        self._update_(self.rows[worker], gradient, self.sgd.decay, elapsed, rate)
+        if self.read is not self.x:
+            self.read[worker] = self.x[worker]
+
+    def _update_(self, row: tuple[Tensor, ...], gradient: Tensor, decay: Tensor, elapsed: Any, rate: Any) -> None:
+        """Change a worker's x, x_tilde and m by a gradient. `elapsed` and `rate` are numbers or tensors."""
+        x, x_tilde, m = row
+        if not self.reads_mixed:
+            mix_(x, x_tilde, self.constants.eta, elapsed)
+        optim.momentum_(m, gradient, x, decay, self.sgd.momentum)
+        descend_(x, x_tilde, m, self.constants, rate)
 
     def take_gradients(self, workers: list[int], steps: list[int], source: GradientSource) -> Iterator[Tensor]:
         if self.batched:
@@ -151,11 +168,12 @@ class Engine:
                 self.x_tilde.index_copy_(0, row, x_tilde)
         else:
             for a, b, s, r in zip(i.tolist(), j.tolist(), elapsed_i.tolist(), elapsed_j.tolist(), strict=True):
-                (x_a, tilde_a, _) = self.rows[a]
-                (x_b, tilde_b, _) = self.rows[b]
-                communicate_((x_a, tilde_a, s), (x_b, tilde_b, r), self.constants, self.dynamics)
+                self._average_((*self.rows[a][:2], s), (*self.rows[b][:2], r))
         self.last[i] = self.last[j] = times
         self.averagings[i, j] += 1
+
+    def _average_(self, one: tuple[Any, ...], other: tuple[Any, ...]) -> None:
+        communicate_(one, other, self.constants, self.dynamics)
 
     def _rows(self, workers: Any) -> Tensor:
         return torch.as_tensor(workers, dtype=torch.long).to(self.x.device, non_blocking=True)

@@ -4,6 +4,7 @@ Time and communication are handled elsewhere.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -132,11 +133,18 @@ class Streams:
 
     def batches(self, data: Dataset, workers: Sequence[int], steps: Sequence[int]) -> tuple[Tensor, Tensor]:
         """Return images (k, batch, C, H, W) and labels (k, batch) for one step of each of k workers."""
-        requests = list(zip(workers, steps, strict=True))
-        indices = np.stack([self.indices(*pair) for pair in requests])
-        augmented = data.train.augmentation != "none"
-        seeds = [seeding.integer(self.seed, "augmentation", *pair) for pair in requests] if augmented else None
+        pairs = list(zip(workers, steps, strict=True))
+        indices = np.stack([self.indices(*pair) for pair in pairs])
+        seeds = [self._seed_augmentation(*pair) for pair in pairs] if data.train.augmentation != "none" else None
         return data.train.batch_groups(torch.from_numpy(indices).long(), seeds)
+
+    def _seed_augmentation(self, worker: int, step: int) -> int:
+        return seeding.integer(self.seed, "augmentation", worker, step)
+
+    def prefetching(self, data: Dataset, pairs: Iterable[tuple[int, int]]) -> AbstractContextManager[None]:
+        """Return a context in which the batches of these (worker, step) are prepared ahead, in this order."""
+        ahead = Streams(self.parts, self.seed, self.batch_size)  # may be in a later epoch
+        return data.train.prefetching((ahead.indices(*pair), self._seed_augmentation(*pair)) for pair in pairs)
 
 
 class GradientSource:
@@ -209,11 +217,15 @@ class Networks(GradientSource):
         if self.chain is not None:
             loss = self.chain.gradient_of_pieces_(self.worker_parameters[worker], *batch, self.gradient_pieces)
         else:
-            loss = self.loss(self.network(worker), *batch)
-            with backward_context(self.precision):
-                gradients = torch.autograd.grad(loss, self.parameters)
+            loss, *gradients = self.differentiate(self.network(worker), *batch)
             torch._foreach_copy_(self.gradient_pieces, gradients)
         return optim.clip_(self.gradient, self.clip), loss.detach()
+
+    def differentiate(self, network: nn.Module, images: Tensor, labels: Tensor) -> tuple[Tensor, ...]:
+        """Return the loss of a batch, followed by the gradient of each parameter."""
+        loss = self.loss(network, images, labels)
+        with backward_context(self.precision):
+            return loss.detach(), *torch.autograd.grad(loss, [*network.parameters()])
 
     def loss(self, network: nn.Module, images: Tensor, labels: Tensor) -> Tensor:
         """Return the mean cross-entropy of a batch."""

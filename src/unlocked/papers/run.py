@@ -15,6 +15,7 @@ from dataclasses import KW_ONLY, dataclass, replace
 from typing import Any, ClassVar, Self
 
 from unlocked import registry, revision
+from unlocked._utils.console import say
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.method import PRECISIONS
 from unlocked.papers.base import total_gradients
@@ -31,6 +32,7 @@ THROUGHPUT = {"cpu": 2.0e10, "cuda": 1.5e13}
 MOST = 1_000_000_000  # upper bound of integer settings without a narrower range
 OVERHEAD = {"cpu": 4.0e-4, "cuda": 4.0e-3}
 DECODING = 6.0e-3  # seconds in which one core decodes and crops a JPEG of ImageNet's usual size, 500 × 375 (measured)
+FEWEST_COMPILED = 5000  # gradients from which compiling saves more time on a GPU than it takes
 PROCESS_MB = 600  # memory of a process that has imported torch
 
 
@@ -94,6 +96,19 @@ class NetworkRuntime(Runtime):
     )
     _: KW_ONLY
     keep_weights: bool = setting(True, "keep the final model in the record; off at the scale `quick`", later=True)
+
+
+@dataclass(frozen=True)
+class StepRuntime(NetworkRuntime):
+    """Runtime settings of trainings in one process."""
+
+    _: KW_ONLY
+    compile: bool | None = setting(
+        None,
+        f"compile the whole step, and on a GPU replay it as a CUDA graph; null: on a GPU, from {FEWEST_COMPILED} "
+        "gradients on",
+        later=True,
+    )
 
 
 @dataclass(frozen=True)
@@ -282,6 +297,18 @@ class Run(Settings):
         """Number of processes in which the run computes."""
         return 1
 
+    @property
+    def wants_compiling(self) -> bool:
+        """Whether `runtime.compile` asks for a compiled step. See also `find_uncompilable`."""
+        asked = self.get("runtime.compile", False)
+        return (
+            self.device != "cpu" and getattr(self, "total_gradients", 0) >= FEWEST_COMPILED if asked is None else asked
+        )
+
+    def find_uncompilable(self) -> str:
+        """Return the part of the run's step that cannot be compiled, in words; empty if there is none."""
+        return ""
+
     def with_local_data(self, legacy: bool = False) -> Self:
         """Return a copy of the run that computes epochs and cost from the images found on disk.
 
@@ -336,6 +363,14 @@ class Run(Settings):
     def group(self) -> str:
         """The name of all runs that differ only in the seed, e.g. `acid-ring-n64-r1-1a2b`."""
         return f"{self.slug()}-{replace(self, seed=0).hash[:4]}"
+
+
+def choose_compiling(run: Run) -> bool:
+    """Return whether a run's step is compiled. If it should be and cannot, say so."""
+    if run.wants_compiling and (part := run.find_uncompilable()):
+        say(f"{run.id} is not compiled, because of {part}")
+        return False
+    return run.wants_compiling
 
 
 @dataclass(frozen=True)

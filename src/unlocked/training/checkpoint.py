@@ -1,8 +1,10 @@
 """Checkpoints: the state of an unfinished training, from which it continues with the same bits."""
 
+import copy
 import functools
 import math
 import time
+from concurrent.futures import Future, ThreadPoolExecutor
 from operator import index
 from pathlib import Path
 from typing import Any
@@ -13,11 +15,14 @@ from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.errors import DataError, Interrupted, format_with_type
 from unlocked.papers.base import Training
+from unlocked.papers.run import Run
 from unlocked.planning.migrations import FORMAT
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store import archive, checkpoints, integrity, migrations, provenance, record, small_states
 from unlocked.training.plugin_state import PluginState
 from unlocked.training.recorder import Recorder, to_rows
+
+WRITER = ThreadPoolExecutor(1)
 
 
 class Checkpoint:
@@ -35,6 +40,7 @@ class Checkpoint:
         self.folder = record.partial_folder(recorder.folder)
         self.latest: Path | None = None
         self.saved = time.monotonic()
+        self._writing: Future[None] | None = None
 
     @property
     def age(self) -> float:
@@ -134,17 +140,50 @@ class Checkpoint:
         `done` is the number of steps done in the span.
         """
         stop = self.recorder.stop and self.recorder.stop.requested
-        if stop or self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
-            self.save(span, done)
         if stop:
+            self.save(span, done)
             raise Interrupted(stop)
+        if self._writing and self._writing.done():
+            self.wait()
+        if self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
+            self.wait()
+            if _has_room_for_copy(self.recorder.run):
+                self._save_in_background(span, done)
+            else:
+                self.save(span, done)
 
     def save(self, span: int, done: int) -> None:
-        """Save a checkpoint, with what reports show of the run so far."""
+        """Save a checkpoint now."""
+        self.wait()
+        self._write(self._collect_state(span, done))
+        self.saved = time.monotonic()
+
+    def _save_in_background(self, span: int, done: int) -> None:
+        """Copy the state on its GPU, which takes milliseconds, and let a thread write the copy."""
+        state = self._collect_state(span, done)
+        state |= {key: copy.deepcopy(state[key]) for key in ("training", "plugins")}
+        stream = torch.cuda.Stream(self.recorder.run.device)
+        stream.wait_stream(torch.cuda.current_stream(self.recorder.run.device))
+
+        def write() -> None:
+            with torch.cuda.stream(stream):
+                self._write(state)
+
+        self._writing = WRITER.submit(write)
+        self.saved = time.monotonic()
+
+    def wait(self) -> None:
+        """Wait for the checkpoint that is being written, if there is one, and raise the error of its thread."""
+        writing, self._writing = self._writing, None
+        if writing:
+            writing.result()
+
+    def _collect_state(self, span: int, done: int) -> dict[str, Any]:
+        """Return the content of a checkpoint, with what reports show of the run so far."""
         recorder = self.recorder
         glance = getattr(self.training, "glance", None)
         recorder.saved = archive.portable_summary(recorder.summarise(UNFINISHED, {"gradients": recorder.gradients}))
-        state = {
+        return {
             "format": FORMAT,
             "identity": f"{recorder.run.hash} {recorder.code}",
             "commit": provenance.describe_process()["commit"],
@@ -154,16 +193,24 @@ class Checkpoint:
             "plugins": self.plugins.save(),
             "span": span,
             "done": done,
-            "rows": recorder.rows,
+            "rows": [*recorder.rows],
             "seconds": recorder.seconds,
             "resumed": recorder.resumed,
             "settings": migrations.drop_personal(recorder.run.settings()),
             "summary": recorder.saved,
             "latest": to_rows(glance(recorder.gradients), recorder.seconds) if glance else [],
         }
+
+    def _write(self, state: dict[str, Any]) -> None:
         self.latest = save_checkpoint(state, self.folder, self.latest)
         checkpoints.write_progress(self.latest, state)
-        self.saved = time.monotonic()
+
+
+def _has_room_for_copy(run: Run) -> bool:
+    """Return whether a run's state is on a GPU on which all its tensors would fit a second time."""
+    if run.device == "cpu" or run.processes > 1:
+        return False
+    return bool(torch.cuda.memory_allocated(run.device) < torch.cuda.mem_get_info(run.device)[0])
 
 
 def save_checkpoint(state: dict[str, Any], folder: Path, previous: Path | None = None) -> Path:

@@ -31,6 +31,8 @@ def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> No
     except Overdue:
         say(f"{recorder.run.id} {DEADLINE_PHRASE}, which the next call repeats")
         status = UNFINISHED
+    finally:
+        loop.checkpoint.wait()
     if status == UNFINISHED:
         recorder.pause()
         return

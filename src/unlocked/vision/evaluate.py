@@ -24,9 +24,10 @@ def accuracy_and_loss(
     chosen = torch.arange(len(split)) if indices is None else torch.as_tensor(indices)
     right = 0  # summed as tensors, to synchronise with a GPU only once
     loss = 0.0
-    with _keeping_modes(model), torch.no_grad():
+    parts = chosen.split(batch_size)
+    with _keeping_modes(model), torch.no_grad(), split.prefetching((part, None) for part in parts):
         model.eval()
-        for part in chosen.split(batch_size):
+        for part in parts:
             images, labels = split.batch(part)
             logits = model(images)
             right += (logits.argmax(1) == labels).sum()
@@ -57,9 +58,10 @@ def recalibrate_(model: nn.Module, split: Split | StreamedSplit, *, batches: int
         for layer in layers:
             layer.train().reset_running_stats()
             layer.momentum = None  # a plain average
-        with torch.no_grad():
-            for number, part in enumerate(order):
-                model(split.batch(part, seeding.integer(seed, "recalibrate", number))[0])
+        requests = [(part, seeding.integer(seed, "recalibrate", number)) for number, part in enumerate(order)]
+        with torch.no_grad(), split.prefetching(requests):
+            for request in requests:
+                model(split.batch(*request)[0])
         for layer, momentum in zip(layers, momenta, strict=True):
             layer.momentum = momentum
 

@@ -1,6 +1,5 @@
-"""Tests that precision, memory layout and compilation change the estimate only within given tolerances."""
+"""Tests that precision and memory layout change the estimate only within given tolerances."""
 
-import shutil
 from typing import Any
 
 import pytest
@@ -10,7 +9,6 @@ from torch.utils.checkpoint import checkpoint
 
 from forward_gradient.conftest import Net, small_net
 from papers.forward_gradient.runs import advance, fresh, parameters
-from unlocked.errors import SettingError
 from unlocked.forward_gradient import Method, estimate
 from unlocked.vision import auxiliary
 from unlocked.vision.pooling import Pool2x2, speed_up_pooling_
@@ -22,8 +20,7 @@ BFLOAT16 = 0.2
 BFLOAT16_STEPS = 0.4
 BFLOAT16_BACKWARD = 0.05  # processors without bfloat16 reach 0.025
 LAYOUT = 1e-4  # the same sums in another order
-DEVICES = ["cpu", pytest.param("cuda", marks=pytest.mark.skipif(not torch.cuda.is_available(), reason="no GPU"))]
-COMPILER = pytest.mark.skipif(shutil.which("g++") is None, reason="no C++ compiler")
+DEVICES = ["cpu", pytest.param("cuda", marks=pytest.mark.gpu)]
 
 
 def placed(device: str, layout: torch.memory_format = torch.contiguous_format) -> Net:
@@ -59,7 +56,6 @@ def test_an_estimate(device: str, space: str, averaged: bool, guess: str) -> Non
         ({"channels_last": False}, LAYOUT),
         ({"precision": "bfloat16"}, BFLOAT16_STEPS),
         ({"precision": "bfloat16_backward"}, BFLOAT16_BACKWARD),
-        pytest.param({"compile": True, "force": True}, LAYOUT, marks=[pytest.mark.long, COMPILER]),
     ],
 )
 def test_options_of_a_training(device: str, option: dict[str, Any], tolerance: float) -> None:
@@ -89,12 +85,6 @@ def test_bfloat16_backward_changes_no_forward_pass_even_in_a_checkpoint():
     assert torch.equal(plain.losses, exact.losses)
     assert 0 < relative_error(plain.gradients, exact.gradients) < BFLOAT16_BACKWARD
     torch.testing.assert_close(checkpointed.gradients, plain.gradients, rtol=0, atol=0)
-
-
-@pytest.mark.parametrize("more", [{}, {"runtime__force": True, "runtime__precision": "bfloat16_backward"}])
-def test_compiling_is_refused_where_it_cannot_help(more):
-    with pytest.raises(SettingError, match="compile = True"):
-        fresh(runtime__compile=True, **more)
 
 
 @pytest.mark.parametrize("channels", [4, 12, 64])

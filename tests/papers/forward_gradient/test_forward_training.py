@@ -102,7 +102,7 @@ def test_backpropagation_is_a_plain_torch_loop() -> None:
     ours = nn.Sequential(*one.net.blocks, one.net.auxiliaries[-1])
     for (name, expected), found in zip(model.state_dict().items(), ours.state_dict().values(), strict=True):
         torch.testing.assert_close(found, expected, rtol=1e-4, atol=1e-5, msg=name)
-    assert set(one.buffers) == {name for name in one.named if name.startswith(("blocks.", LAST))}
+    assert set(one.learner.buffers) == {name for name in one.learner.parameters if name.startswith(("blocks.", LAST))}
 
 
 def test_methods_see_the_same_batches_and_start() -> None:
@@ -241,8 +241,6 @@ def test_divergence_is_a_result(tmp_path: Path) -> None:
         ({"optim__batch_size": 97}, "images to train"),
         ({"runtime__precision": "half"}, "runtime.precision = "),
         ({"runtime__precision": "bfloat16", "mode": "forward_mode"}, "runtime.precision = "),
-        ({"runtime__compile": True, "mode": "forward_mode"}, "runtime.compile = "),
-        ({"runtime__compile": True, "space": "weight", "averaged": False}, "runtime.compile = "),
     ],
 )
 def test_what_cannot_work_is_refused_in_one_line(settings: dict[str, Any], message: str) -> None:

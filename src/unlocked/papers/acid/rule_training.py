@@ -40,12 +40,13 @@ class _RuleEngine(Engine):
         self._workers = [rule(x.clone(), graph.copy(), run.rate, rank) for rank, x in enumerate(self.x)]
         self.state()  # refuses now what a checkpoint would refuse later
 
-    def _call(self, rank: int, method: str, *arguments: Any) -> Any:
-        """Call a method of a worker, and copy its `x` to the engine, where gradients are taken."""
+    def _call(self, rank: int, method: str, *arguments: Any, publish: bool = True) -> Any:
+        """Call a method of a worker. To `publish` is to copy its `x` to the engine, where gradients are taken."""
         worker = self._workers[rank]
         result = getattr(worker, method)(*arguments)
         registry.check_shape("gossip rule", self._name, worker.x, self.x.shape[1:], f"x after {method}")
-        self.x[rank] = worker.x
+        if publish:
+            self.x[rank] = worker.x
         return result
 
     def _compute_apart(
@@ -53,8 +54,10 @@ class _RuleEngine(Engine):
     ) -> None:
         ranks = workers.tolist()
         for rank, time in zip(ranks, elapsed.tolist(), strict=True):
-            self._call(rank, "elapse", time)
+            self._call(rank, "elapse", time, publish=self.reads_mixed)
         for rank, gradient, lr in zip(ranks, self.take_gradients(ranks, steps, source), rates, strict=True):
+            if not self.reads_mixed:
+                self.x[rank] = self._workers[rank].x
             optim.momentum_(self.m[rank], gradient, self.x[rank], self.sgd.decay, self.sgd.momentum)
             self._call(rank, "descend", self.m[rank].clone(), lr)
             if self.read is not self.x:

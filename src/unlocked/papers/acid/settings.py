@@ -8,6 +8,7 @@ import math
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
+from unlocked import registry
 from unlocked.gossip import rules, topology
 from unlocked.gossip.clock import Clock, Slowdown
 from unlocked.gossip.momentum import DYNAMICS
@@ -26,6 +27,7 @@ from unlocked.papers.run import (
     NetworkEvaluation,
     NetworkRuntime,
     Run,
+    StepRuntime,
     format_number,
 )
 from unlocked.settings import Settings, flatten, plain, prefixing_errors, setting
@@ -126,7 +128,7 @@ class Evaluation(NetworkEvaluation):
 
 
 @dataclass(frozen=True)
-class SimulatorRuntime(NetworkRuntime):
+class SimulatorRuntime(StepRuntime):
     """Runtime settings of gossip in virtual time."""
 
     execution: str = setting(
@@ -138,6 +140,7 @@ class SimulatorRuntime(NetworkRuntime):
     def check(self) -> None:
         is_single = self.execution != "batched" or self.precision == "float32"
         self.refuse_unless(is_single, "execution", "needs precision = float32")
+        self.refuse_unless(self.execution != "batched" or not self.compile, "execution", "needs compile = false")
 
 
 @dataclass(frozen=True)
@@ -255,6 +258,10 @@ class NetworkRun(AcidRun):
     def total_gradients(self) -> int:
         return total_gradients(self.optim.epochs, self.data.images, self.optim.batch_size, self.workers)
 
+    def find_uncompilable(self) -> str:
+        plugins = {"model": self.model.name, "gossip rule": self.method}
+        return next((f"the plugin {name}" for kind, name in plugins.items() if registry.is_users(kind, name)), "")
+
     @property
     def evaluated_images(self) -> int:
         """Number of images that all evaluations of the run pass through a network."""
@@ -278,7 +285,7 @@ class NetworkRun(AcidRun):
         seconds += images * net.forward_macs / THROUGHPUT[kind]
         seconds += self.decoding_seconds(gradients * self.optim.batch_size + self.evaluated_images)
         copies = self.workers if isinstance(self, Gossip) else self.processes
-        vectors = 3 if self.get("gradient_read", "event") == "event" else 4
+        vectors = 4 if self.get("gradient_read") == "start" else 3
         numbers = (vectors * copies + 2) * net.parameters + net.activations * self.optim.batch_size
         memory = PROCESS_MB * self.processes + gossip.memory_mb + round((4 * numbers + self.data.bytes) / 2**20)
         return CostEstimate(gradients, round(seconds, 1), memory)
@@ -306,7 +313,7 @@ class AllReduce(NetworkRun):
     trainer: ClassVar[str] = "unlocked.papers.acid.synchronous.AllReduceTraining"
     method: str = setting("allreduce", "all workers average every gradient", names=("allreduce",))
     clock: Clock = setting(Clock(), "how long gradients and messages take")
-    runtime: NetworkRuntime = setting(NetworkRuntime(), "where and how it is executed")
+    runtime: StepRuntime = setting(StepRuntime(), "where and how it is executed")
 
 
 @dataclass(frozen=True)

@@ -6,13 +6,16 @@ from collections.abc import Iterator
 from typing import Any
 
 import torch
+from torch import Tensor
 
 from unlocked import optim
 from unlocked.gossip import clock as clocks
-from unlocked.gossip.workers import flat_parameters
+from unlocked.gossip.workers import Networks, flat_parameters
 from unlocked.papers.acid import common
+from unlocked.papers.acid.compiled import MeanGradient
 from unlocked.papers.acid.settings import AllReduce
 from unlocked.papers.base import Measurement, spans
+from unlocked.papers.run import choose_compiling
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
@@ -40,6 +43,12 @@ class AllReduceTraining:
         self.networks = common.choose_networks(run)(
             model, data, self.streams, self.x[None], precision=run.runtime.precision
         )
+        self.compiled: MeanGradient | None = None
+        if choose_compiling(run):
+            copies = Networks(
+                model, data, self.streams, self.x.expand(run.workers, -1), precision=run.runtime.precision
+            )
+            self.compiled = MeanGradient(copies, self.networks.statistics[0])
         self.losses = torch.zeros(2, dtype=torch.float64, device=self.x.device)  # sum and number of losses
         can_pool = not (has_batch_norm(model) or common.has_plugin_model(run))
         at_once = max(1, POOLED_IMAGES // run.optim.batch_size) if can_pool else 1
@@ -54,13 +63,24 @@ class AllReduceTraining:
         return len(self.cuts[span])
 
     def advance(self, span: int, skip: int) -> Iterator[None]:
-        for number in self.cuts[span][skip:]:
-            self.step(number)
-            self.done = number + 1
-            yield
+        numbers = self.cuts[span][skip:]
+        pairs = ((worker, number) for number in numbers for worker in range(self.run.workers))
+        with self.streams.prefetching(self.data, pairs):
+            for number in numbers:
+                self.step(number)
+                self.done = number + 1
+                yield
 
     def step(self, number: int) -> None:
         """Average the gradients of all workers, clip the result, and apply it with momentum SGD."""
+        gradient = self.compiled.compute(number, self.losses[0]) if self.compiled else self._compute_gradient(number)
+        optim.clip_(gradient, self.run.optim.clip)
+        optim.momentum_(self.m, gradient, self.x, self.sgd.decay, self.sgd.momentum)
+        self.x -= self.sgd.rates[number] * self.m
+        self.losses[1] += 1
+
+    def _compute_gradient(self, number: int) -> Tensor:
+        """Return the mean gradient (d,) of a step, and add its mean loss to the sum."""
         self.gradient.zero_()
         for group in self.groups:
             images, labels = self.streams.batches(self.data, group, [number] * len(group))
@@ -68,10 +88,7 @@ class AllReduceTraining:
             share = len(group) / self.run.workers
             self.gradient.add_(gradient, alpha=share)
             self.losses[0] += loss * share
-        optim.clip_(self.gradient, self.run.optim.clip)
-        optim.momentum_(self.m, self.gradient, self.x, self.sgd.decay, self.sgd.momentum)
-        self.x -= self.sgd.rates[number] * self.m
-        self.losses[1] += 1
+        return self.gradient
 
     def healthy(self) -> bool:
         return math.isfinite(self.losses[0])

@@ -22,9 +22,11 @@ from unlocked.gossip.stacked import to_chain
 from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd, pop_mean_loss_
 from unlocked.papers.acid import common, gossip
+from unlocked.papers.acid.compiled import CompiledEngine
 from unlocked.papers.acid.settings import Baseline
 from unlocked.papers.acid.study_settings import AveragingBaseline, QuadraticBaseline
 from unlocked.papers.base import Measurement, list_evaluation_points, spans
+from unlocked.papers.run import choose_compiling
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
@@ -110,12 +112,13 @@ class GossipTraining(Simulated):
         events = _draw_events(run, run.total_gradients, message=clocks.message_time(run.clock, 4 * len(start)))
         computes = torch.from_numpy(events.i[events.kind == GRADIENT]) if run.schedule_count == "global" else None
         sgd = common.build_sgd(run, model, int(events.gradients_per_worker().max()), computes)
-        engine = Engine(
+        batched = not run.runtime.compile and is_batched(run, model, len(start))
+        engine = (CompiledEngine if not batched and choose_compiling(run) else Engine)(
             start.repeat(run.workers, 1),
             gossip.compute_constants(run),
             sgd,
             dynamics=gossip.get_dynamics(run),
-            batched=is_batched(run, model, len(start)),
+            batched=batched,
             read_at_start=run.gradient_read != "event",
             read_averagings=run.gradient_read == "stored",
         )
@@ -126,6 +129,17 @@ class GossipTraining(Simulated):
         self.measures = gossip.Measures(run, model, data)
         cuts = events.cut(list_evaluation_points(events.gradients, run.evaluation.points))
         super().__init__(events, cuts, engine, self.networks)
+
+    def advance(self, span: int, skip: int) -> Iterator[None]:
+        with self.streams.prefetching(self.data, self._foresee_steps(span, skip, self.engine.steps.tolist())):
+            yield from super().advance(span, skip)
+
+    def _foresee_steps(self, span: int, skip: int, steps: list[int]) -> Iterator[tuple[int, int]]:
+        """Yield (worker, step) of the coming gradients, given the `steps` that each worker has done."""
+        for gradients, _ in itertools.islice(schedules.levels(self.events, self.cuts[span]), skip, None):
+            for worker in self.events.i[gradients].tolist():
+                yield worker, steps[worker]
+                steps[worker] += 1
 
     def measure(self, spans: int) -> Measurement:
         engine = self.engine

@@ -9,13 +9,12 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
-lazy from torch._functorch import config
 
 from unlocked import registry, seeding
-from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses
 from unlocked.forward_gradient.estimator import Estimate, estimate
 from unlocked.forward_gradient.guess_states import GuessStates
+from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.passes import copy_if_modified
 from unlocked.papers.forward_gradient.settings import ForwardRun, Trained
 from unlocked.vision import auxiliary, blocks, evaluate
@@ -114,23 +113,10 @@ def _build_blocks(run: ForwardRun, data: Dataset) -> blocks.Blocks:
 
 
 def apply_runtime_(net: Net, run: Trained) -> None:
-    """Set the memory layout of the net and compile its blocks, in place, as the run's `runtime` specifies.
-
-    The parameters keep their names and values. Raises `SettingError` for compiling on a CPU, unless it is forced.
-    """
-    if run.runtime.compile and run.runtime.device == "cpu" and not run.runtime.force:
-        # A compiled backward pass computes the gradients of inputs and weights, also where only one is asked for.
-        right = "takes about 1.7 times as long on a CPU: use false, or --runtime force=true"
-        raise SettingError("runtime.compile", True, right)
+    """Set the memory layout of the net in place, as the run's `runtime` specifies. No name or value changes."""
     if is_channels_last(run):
         net.to(memory_format=torch.channels_last)
-        if run.runtime.device == "cpu":
-            speed_up_pooling_(net)
-    if run.runtime.compile:
-        # Target and guess are backpropagated through the same graph, so the first pass must not reuse its buffers.
-        config.donated_buffer = False
-        for block in net.blocks:
-            block.compile()
+        speed_up_pooling_(net)
 
 
 def redraw_(net: Net, run: Trained, *names: str | int) -> None:
@@ -149,10 +135,15 @@ def make_noise_generator(run: ForwardRun, *names: str | int) -> torch.Generator:
     return generator.manual_seed(seeding.integer(run.seed, "noise", *names))
 
 
+def make_noise(run: Trained, *names: str | int) -> Draw:
+    """Return the function that draws a random guess, seeded by the run's seed and `names`."""
+    return guesses.make_noise_sampler(run.method.distribution, make_noise_generator(run, *names))
+
+
 def estimate_gradients(
-    net: Net, run: Trained, images: Tensor, labels: Tensor, *names: str | int, measure: bool = False, **options: Any
+    net: Net, run: Trained, images: Tensor, labels: Tensor, noise: Draw, measure: bool = False, **options: Any
 ) -> Estimate:
-    """Return the estimate of the run's method, with noise seeded by `names`. Measuring uses the mode `projection`."""
+    """Return the estimate of the run's method. Measuring uses the mode `projection`."""
     method = replace(run.method, mode="projection") if measure else run.method
     return estimate(
         net.blocks,
@@ -160,7 +151,7 @@ def estimate_gradients(
         images,
         labels,
         method,
-        generator=make_noise_generator(run, *names),
+        noise=noise,
         guess_auxiliaries=net.guess_auxiliaries,
         guess_states=net.guess_states.states if net.guess_states else None,
         measure=measure,
@@ -172,7 +163,7 @@ def estimate_gradients(
 @contextmanager
 def prepared_for_test(net: Net, run: Trained, data: Dataset) -> Iterator[Net]:
     """Yield the net as `copy_for_test` would. Built-in nets are changed and restored, which is faster than a copy."""
-    if has_users_code(run) or run.runtime.compile:
+    if has_users_code(run):
         yield copy_for_test(net, run, data)
         return
     buffers = [(buffer, buffer.clone()) for buffer in net.buffers()]
@@ -208,8 +199,9 @@ def accuracy_and_loss(net: Net, split: Split | StreamedSplit) -> tuple[Tensor, T
     """
     correct = []
     loss = []
-    with torch.no_grad():
-        for indices in torch.arange(len(split)).split(EVALUATION_BATCH):
+    parts = torch.arange(len(split)).split(EVALUATION_BATCH)
+    with torch.no_grad(), split.prefetching((indices, None) for indices in parts):
+        for indices in parts:
             images, labels = split.batch(indices)
             scores = net(images).float()
             losses = cross_entropy(scores.flatten(0, 1), labels.repeat(len(scores)), reduction="none")

@@ -22,8 +22,8 @@ from unlocked.papers.run import (
     Data,
     Model,
     NetworkEvaluation,
-    NetworkRuntime,
     Run,
+    StepRuntime,
     format_number,
 )
 from unlocked.settings import Settings, prefixing_errors, setting
@@ -112,11 +112,10 @@ class Measure(Settings):
 
 
 @dataclass(frozen=True)
-class BlockRuntime(NetworkRuntime):
+class BlockRuntime(StepRuntime):
     """How the blocks are executed."""
 
     channels_last: bool = setting(True, "use torch's faster memory layout channels_last, unless the run has a plugin")
-    compile: bool = setting(False, "compile the blocks with torch.compile; on a CPU it is slower, and needs force")
     _: KW_ONLY
     log_every: int | None = setting(
         None,
@@ -126,10 +125,6 @@ class BlockRuntime(NetworkRuntime):
         most=MOST,
         later=True,
     )
-
-    def check(self) -> None:
-        is_mixed = self.precision == "bfloat16_backward"
-        self.refuse_unless(not (self.compile and is_mixed), "compile", "needs precision = float32 or bfloat16")
 
 
 @dataclass(frozen=True)
@@ -253,10 +248,17 @@ class Trained(ForwardRun):
             raise SettingError("optim.batch_size", 1, right)
         with prefixing_errors("runtime"):
             self.method.check_precision(self.runtime.precision)
-        per_sample = self.method.space == "weight" and not self.method.is_averaged
-        if self.runtime.compile and (self.method.mode == "forward_mode" or per_sample):
-            right = "needs mode = projection, and no coefficients per sample in the weights"
-            raise SettingError("runtime.compile", True, right)
+
+    def find_uncompilable(self) -> str:
+        method = self.method
+        parts = {
+            "its plugins": self.list_plugins(),
+            "the span": method.span,
+            "forward mode": method.mode == "forward_mode",
+            "its coefficients per sample in the weights": method.space == "weight" and not method.is_averaged,
+            "its several tangents": method.tangents > 1,
+        }
+        return next((part for part, is_used in parts.items() if is_used), "")
 
     def _normalises_single_values(self) -> bool:
         """Return whether the original stem or the probes leave a BatchNorm with one value per sample and channel."""

@@ -5,7 +5,6 @@ the run's seed, a name and the number of the step. So runs with the same seed se
 is, and a resumed run produces bit-identical results.
 """
 
-import copy
 import functools
 import math
 from collections.abc import Iterator
@@ -21,10 +20,12 @@ from unlocked.forward_gradient import measures
 from unlocked.papers import base
 from unlocked.papers.base import Measurement
 from unlocked.papers.forward_gradient import network
+from unlocked.papers.forward_gradient.learner import CompiledLearner, Learner
 from unlocked.papers.forward_gradient.recent_metrics import Recent
 from unlocked.papers.forward_gradient.settings import Trained
+from unlocked.papers.run import choose_compiling
 from unlocked.vision.data.splits import Dataset
-from unlocked.vision.module_state import capture_state, copy_module, restore_state_
+from unlocked.vision.module_state import capture_state, restore_state_
 
 
 @functools.lru_cache(maxsize=1)
@@ -64,12 +65,8 @@ class ForwardTraining:
         self.data = data
         self.net = network.build(run, data)
         network.apply_runtime_(self.net, run)
-        self.named = dict(self.net.named_parameters())
         self._is_channels_last = network.is_channels_last(run)
-        first_names = {parameter: name for name, parameter in self.named.items()}
-        all_parameters = self.net.named_parameters(remove_duplicate=False)
-        self._shared = {name: first_names[parameter] for name, parameter in all_parameters if name not in self.named}
-        self.buffers: dict[str, Tensor] = {}  # SGD's momentum, for parameters that have been updated
+        self.learner = (CompiledLearner if choose_compiling(run) else Learner)(self.net, run)
         self.blocks = len(self.net.blocks)
         # loss and number of correct predictions of every block, then of every probe, summed since the last evaluation
         self.sums = torch.zeros(
@@ -83,42 +80,32 @@ class ForwardTraining:
         self.cuts = base.spans(self.total, run.evaluation.points)
         self.spans = len(self.cuts)
 
-    def batch(self, step: int) -> tuple[Tensor, Tensor]:
-        """Return the augmented images (B, C, H, W) and the labels (B,) of a step.
+    def _request_batch(self, step: int) -> tuple[np.ndarray, int]:
+        """Return the indices of a step's images and the seed of their augmentation.
 
         The incomplete last batch of an epoch is left out.
         """
-        split = self.data.train
+        images = len(self.data.train)
         size = self.run.optim.batch_size
         seed = self.run.seed
-        epoch, place = divmod(step, len(split) // size)
-        indices = epoch_order(seed, epoch, len(split))[place * size : (place + 1) * size]
-        return split.batch(indices, seeding.integer(seed, "augmentation", step))
+        epoch, place = divmod(step, images // size)
+        indices = epoch_order(seed, epoch, images)[place * size : (place + 1) * size]
+        return indices, seeding.integer(seed, "augmentation", step)
+
+    def batch(self, step: int) -> tuple[Tensor, Tensor]:
+        """Return the augmented images (B, C, H, W) and the labels (B,) of a step."""
+        return self.data.train.batch(*self._request_batch(step))
 
     def step(self, number: int) -> None:
-        """Estimate the gradient on one batch, and update the parameters that have an estimate `g`.
-
-        The update is `m <- momentum m + g + decay theta`, `theta <- theta - lr m`.
-        """
-        sgd = self.run.optim
-        runtime = self.run.runtime
+        """Learn from one batch, and add its losses to the sums."""
         images, labels = self.batch(number)
         network.redraw_(self.net, self.run, number)
         if self._is_channels_last:
             images = images.contiguous(memory_format=torch.channels_last)
-        options: dict[str, Any] = {"precision": runtime.precision, "cosines": self.recent is not None}
-        estimate = network.estimate_gradients(
-            self.net, self.run, images, labels, number, update_statistics=True, **options
-        )
+        lr = self.run.optim.lr * self.lr_factor(number)
+        estimate = self.learner.learn_(images, labels, network.make_noise(self.run, number), lr)
         if self.recent:
             self.recent.add(estimate)
-        for name, first in self._shared.items():
-            if name in estimate.gradients:
-                estimate.gradients[first] = estimate.gradients.get(first, 0) + estimate.gradients[name]
-        # parameters without a gradient are not updated at all, not even by weight decay or momentum
-        stepped = {name: parameter for name, parameter in self.named.items() if name in estimate.gradients}
-        lr = sgd.lr * self.lr_factor(number)
-        optim.step_(stepped, estimate.gradients, self.buffers, lr, sgd.momentum, sgd.weight_decay)
         self.sums[0, : self.blocks] += estimate.losses * len(labels)
         self.sums[1, : self.blocks] += estimate.correct
         if estimate.probe_losses is not None:
@@ -137,9 +124,11 @@ class ForwardTraining:
         return len(self.cuts[span])
 
     def advance(self, span: int, skip: int) -> Iterator[None]:
-        for number in self.cuts[span][skip:]:
-            self.step(number)
-            yield
+        numbers = self.cuts[span][skip:]
+        with self.data.train.prefetching(map(self._request_batch, numbers)):
+            for number in numbers:
+                self.step(number)
+                yield
 
     def healthy(self) -> bool:
         return bool(torch.isfinite(self.sums[0, self.blocks - 1]))
@@ -203,15 +192,9 @@ class ForwardTraining:
 
     def _measure_batch(self, step: int, number: int) -> measures.Measures:
         size = self.run.measure.batch_size
-        net = self.net
         order = seeding.generator(self.run.seed, "measured batches").permutation(len(self.data.train))
         images, labels = self.data.train.batch(np.sort(order[number * size : (number + 1) * size]))
-        if network.has_users_code(self.run):
-            net = copy_module(net)
-        elif self.run.method.of_guess.redrawn:
-            net = network.Net(net.blocks, *copy.deepcopy((net.auxiliaries, net.guess_auxiliaries)))
-        network.redraw_(net, self.run, "measure", step, number)
-        return network.estimate_gradients(net, self.run, images, labels, "measure", step, number, measure=True).measures
+        return measures.to_floats(self.learner.measure(images, labels, "measure", step, number))
 
     def counts(self) -> dict[str, Any]:
         """Return the number of gradient estimates in the whole run, and the notes on unusual computations."""
@@ -219,15 +202,14 @@ class ForwardTraining:
 
     def state(self) -> dict[str, Any]:
         net = capture_state(self.net) if network.has_users_code(self.run) else self.net.state_dict()
-        parts = {"net": net, "buffers": dict(self.buffers)}
+        parts = {"net": net, "buffers": dict(self.learner.buffers)}
         if self.recent:
             parts["recent"] = {"sums": self.recent.sums, "steps": self.recent.steps}
         return parts | {"sums": self.sums, "samples": self.samples, "best": self.best}
 
     def restore(self, state: dict[str, Any]) -> None:
         restore_state_(self.net, state["net"])
-        device = self.run.runtime.device
-        self.buffers = {name: buffer.to(device) for name, buffer in state["buffers"].items()}
+        self.learner.restore(state["buffers"])
         self.sums.copy_(state["sums"])
         self.samples = state["samples"]
         self.best = state["best"]

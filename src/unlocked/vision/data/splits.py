@@ -7,11 +7,13 @@ this seed, which seeds a CPU generator, so it is the same on every device and do
 
 import dataclasses
 import io
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import torch
@@ -22,8 +24,10 @@ lazy from torchvision.transforms import functional
 
 from unlocked.vision.data import viewer
 from unlocked.vision.data.files import convert_colours, explain_unreadable
+from unlocked.vision.data.prefetch import Prefetcher
 
 type Indices = Tensor | np.ndarray | Sequence[int]
+type Request = tuple[Indices, int | None]  # the arguments of `batch`
 type Scale = tuple[float, ...]
 MAX_TABULATED_SIZE = 64  # pixels up to which all crops are kept in a table; at 224 it would take 2.6 GB
 
@@ -44,25 +48,31 @@ class _Batches:
 
         Raises `DataError` with the file's name if an image cannot be decoded.
         """
-        return self._serve(self._move_indices(indices), None if seed is None else [seed])
+        return self._serve(torch.as_tensor(indices), None if seed is None else [seed])
 
     def batch_groups(self, indices: Indices, seeds: Sequence[int] | None = None) -> tuple[Tensor, Tensor]:
         """Return L batches at once for indices (L, B): images (L, B, C, H, W) and labels (L, B).
 
         Entry l is identical to `batch(indices[l], seeds[l])`.
         """
-        indices = self._move_indices(indices)
+        indices = torch.as_tensor(indices)
         images, labels = self._serve(indices.flatten(), seeds)
         return images.view(*indices.shape, *images.shape[1:]), labels.view(indices.shape)
 
-    def _move_indices(self, indices: Indices) -> Tensor:
+    def prefetching(self, requests: Iterable[Request]) -> AbstractContextManager[None]:
+        """Return a context in which batches are prepared ahead, given the arguments of the coming calls of `batch`.
+
+        This only changes how long the calls take. Images in memory need no preparation.
+        """
+        return nullcontext()
+
+    def _move_indices(self, indices: Tensor) -> Tensor:
         """Return indices on the device of the labels, without waiting for its work."""
-        indices = torch.as_tensor(indices)
         return indices.to(self.labels.device, non_blocking=indices.is_cpu)
 
     def _serve(self, indices: Tensor, seeds: Sequence[int] | None) -> tuple[Tensor, Tensor]:
         pixels = self._pixels(indices, None if self.augmentation == "none" else seeds)
-        return normalise(pixels, self.mean, self.std), self.labels.index_select(0, indices)
+        return normalise(pixels, self.mean, self.std), self.labels.index_select(0, self._move_indices(indices))
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
         """Return uint8 images (B, C, H, W). With L seeds they are augmented, each seed for B / L consecutive images."""
@@ -131,7 +141,7 @@ class Split(_Batches):
     pads_with_mean: bool = False
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
-        images = self.images.index_select(0, indices)
+        images = self.images.index_select(0, self._move_indices(indices))
         if not seeds:
             return images
         _, channels, height, width = images.shape
@@ -155,7 +165,7 @@ class Split(_Batches):
 
 @dataclass(frozen=True)
 class StreamedSplit(_Batches):
-    """A split of large images, which are decoded from files for each batch by `threads` threads.
+    """A split of large images, which are decoded from files for each batch, on `threads` cores.
 
     Without augmentation, the shorter side is resized to 256/224 of `size`, and the central size × size pixels are used.
     With augmentation, a random box (8 to 100 % of the area, aspect ratio 3/4 to 4/3) is resized to size × size and
@@ -172,12 +182,35 @@ class StreamedSplit(_Batches):
     threads: int = 2
     as_shown: bool = False  # whether images are decoded as a viewer shows them, or as they are stored
     window: viewer.Window = None
+    _prefetchers: list[Prefetcher] = field(default_factory=list, init=False, compare=False, repr=False)
+
+    @contextmanager
+    def prefetching(self, requests: Iterable[Request]) -> Iterator[None]:
+        is_augmented = self.augmentation != "none"
+        jobs = ((torch.as_tensor(indices).tolist(), seed if is_augmented else None) for indices, seed in requests)
+        self._prefetchers.append(prefetcher := Prefetcher(self._decode, jobs, self.threads))
+        try:
+            yield
+        finally:
+            self._prefetchers.remove(prefetcher)
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
-        samples = _draw_integers(2**62, len(indices), seeds).tolist() if seeds else [None] * len(indices)
-        with ThreadPoolExecutor(self.threads) as pool:
-            images = list(pool.map(self._image, indices.tolist(), samples))
-        return torch.from_numpy(np.stack(images)).to(self.labels.device).permute(0, 3, 1, 2).contiguous()
+        groups = indices.view(len(seeds) if seeds else 1, -1).tolist()
+        parts = [self._fetch(group, seed) for group, seed in zip(groups, seeds or [None], strict=True)]
+        return torch.cat(parts).permute(0, 3, 1, 2).contiguous()
+
+    def _fetch(self, indices: list[int], seed: int | None) -> Tensor:
+        """Return one batch on the device, uint8 (B, size, size, 3). Unless it was prefetched, threads decode it."""
+        pixels = self._prefetchers[-1].take((indices, seed)) if self._prefetchers else None
+        if pixels is None:
+            with ThreadPoolExecutor(self.threads) as pool:
+                pixels = self._decode(indices, seed, pool.map)
+        tensor = torch.from_numpy(pixels)
+        return tensor if self.labels.is_cpu else tensor.pin_memory().to(self.labels.device, non_blocking=True)
+
+    def _decode(self, indices: list[int], seed: int | None, apply: Callable[..., Iterable[Any]] = map) -> np.ndarray:
+        seeds = [None] * len(indices) if seed is None else _draw_integers(2**62, len(indices), [seed]).tolist()
+        return np.stack([*apply(self._image, indices, seeds)])
 
     def _image(self, index: int, seed: int | None) -> np.ndarray:
         """Decode one image to uint8 (size, size, 3). It is augmented unless the seed is None."""

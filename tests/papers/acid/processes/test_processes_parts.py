@@ -131,7 +131,7 @@ def test_two_agents_of_torchrun(short: Short, config_file: Any, results: Path) -
         assert summary["counts"]["deaths"] == []
 
 
-@pytest.mark.skipif(not torch.cuda.is_available(), reason="needs a GPU")
+@pytest.mark.gpu
 def test_four_workers_share_a_gpu(short: Short, started: Started) -> None:
     """Workers that share a GPU gossip through page-locked memory; all counts are right and the workers converge."""
     training = started(short(400, {"runtime.device": "cuda", "model.name": "conv", "rate": 2.0}))
