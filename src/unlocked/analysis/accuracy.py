@@ -3,15 +3,18 @@
 from unlocked.items.cell import TableCell
 
 DEVIATIONS = 3
-PUBLISHED_RUNS = 4
+# Points within which a value is always met, by the number of published runs. The paper on forward gradients has four.
+# A²CiD² has three, with deviations down to 0.01, of which three are no fair band.
+NARROWEST_BAND: dict[int | None, float] = {4: 0.0, 3: 0.5}
 MET = "met"
 MISSED = "missed"
 NOT_JUDGED = "not judged"
 
 
 def judge_accuracy(percent: float, cell: TableCell) -> str:
-    """Return whether one seed meets a published mean of four runs: it does within three published deviations."""
-    if cell.repeats != PUBLISHED_RUNS or not cell.deviation:
+    """Return whether one seed meets a published mean: it does within three published deviations, or the least band."""
+    if cell.repeats not in NARROWEST_BAND or not cell.deviation:
         return NOT_JUDGED
-    excess = abs(percent - float(cell.value)) - DEVIATIONS * float(cell.deviation)
+    band = max(DEVIATIONS * float(cell.deviation), NARROWEST_BAND[cell.repeats])
+    excess = abs(percent - float(cell.value)) - band
     return MET if round(excess, 9) <= 0 else MISSED
