@@ -83,8 +83,8 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
         waiting = _drop_without_data(plan, waiting, notes)
     runs, duration = _fit_budget({name: catalogue.estimate_seconds(name) for name in waiting}, settings.hours, at_once)
     notes += _note_trainings(setup, runs)
-    threads = 1 if "threads" in plan.runtime else min(cores // max(1, len(runs)), MOST_THREADS) or 1
-    if threads > 1 and any(can_use_threads(plan, name) for name in runs):
+    threads = 1 if "threads" in plan.runtime else min(cores // max(1, min(len(runs), at_once)), MOST_THREADS) or 1
+    if threads > 1 and any(can_use_threads(plan, name) and plan.possible_runs[name].device == "cpu" for name in runs):
         notes.append(f"long runs get threads={threads}, the idle cores; that changes rounding, and threads=1 does not")
     is_exact = bool(cells) or all(target in (*plan.items, *GROUPS, *OF_EVERYTHING) for target in targets)
     if runs and is_exact:
@@ -138,10 +138,10 @@ def list_waiting(setup: Setup) -> set[str]:
 
 
 def can_use_threads(plan: Plan, name: str) -> bool:
-    """Return whether a run gets idle cores: it trains a net in one process on the CPU, and takes long."""
+    """Return whether a run gets idle cores: it takes long in one process, where they train its net or decode its files."""
     run = plan.possible_runs[name]
-    is_plain = (run.device, run.processes, run.runtime.threads) == ("cpu", 1, 1)
-    return is_plain and bool(run.network) and run.estimate().seconds > LONG
+    has_work = bool(run.network) and (run.device == "cpu" or run.decoding_seconds(1) > 0)
+    return has_work and (run.processes, run.runtime.threads) == (1, 1) and run.estimate().seconds > LONG
 
 
 def _list_shipped(plan: Plan, catalogue: Catalogue) -> list[str]:

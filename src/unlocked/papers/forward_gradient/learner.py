@@ -130,8 +130,10 @@ class CompiledLearner(Learner):
         return dict(self._replay_measures(images, labels, *(noise(*arguments) for arguments in self._measure_noise)))
 
     def _compare_drawn(self, images: Tensor, labels: Tensor, *drawn: Tensor) -> Measured:
-        assert self._measured_net
-        return super()._compare(self._measured_net, images, labels, _hand_out(drawn))
+        net = self._measured_net
+        assert net
+        with substituted(net, net.state_dict()):  # autograd may tie the parameters themselves to another stream
+            return super()._compare(net, images, labels, _hand_out(drawn))
 
 
 def _note_draws(calls: list[tuple[Any, ...]]) -> Draw:
