@@ -140,36 +140,24 @@ class Checkpoint:
         `done` is the number of steps done in the span.
         """
         stop = self.recorder.stop and self.recorder.stop.requested
-        if stop:
-            self.save(span, done)
-            raise Interrupted(stop)
         if self._writing and self._writing.done():
             self.wait()
-        if self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
-            self.wait()
-            if _has_room_for_copy(self.recorder.run):
-                self._save_in_background(span, done)
-            else:
-                self.save(span, done)
+        if stop or self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
+            self.save(span, done)
+        if stop:
+            raise Interrupted(stop)
 
     def save(self, span: int, done: int) -> None:
-        """Save a checkpoint now."""
+        """Save a checkpoint. A GPU with room copies the state, and trains on while a thread writes it: see `wait`."""
         self.wait()
-        self._write(self._collect_state(span, done))
-        self.saved = time.monotonic()
-
-    def _save_in_background(self, span: int, done: int) -> None:
-        """Copy the state on its GPU, which takes milliseconds, and let a thread write the copy."""
         state = self._collect_state(span, done)
-        state |= {key: copy.deepcopy(state[key]) for key in ("training", "plugins")}
-        stream = torch.cuda.Stream(self.recorder.run.device)
-        stream.wait_stream(torch.cuda.current_stream(self.recorder.run.device))
-
-        def write() -> None:
-            with torch.cuda.stream(stream):
-                self._write(state)
-
-        self._writing = WRITER.submit(write)
+        if _has_room_for_copy(run := self.recorder.run):
+            state |= {key: copy.deepcopy(state[key]) for key in ("training", "plugins")}
+            stream = torch.cuda.Stream(run.device)
+            stream.wait_stream(torch.cuda.current_stream(run.device))
+            self._writing = WRITER.submit(self._write_on, stream, state)
+        else:
+            self._write(state)
         self.saved = time.monotonic()
 
     def wait(self) -> None:
@@ -200,6 +188,10 @@ class Checkpoint:
             "summary": recorder.saved,
             "latest": to_rows(glance(recorder.gradients), recorder.seconds) if glance else [],
         }
+
+    def _write_on(self, stream: torch.cuda.Stream, state: dict[str, Any]) -> None:
+        with torch.cuda.stream(stream):
+            self._write(state)
 
     def _write(self, state: dict[str, Any]) -> None:
         self.latest = save_checkpoint(state, self.folder, self.latest)

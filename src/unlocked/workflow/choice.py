@@ -138,7 +138,7 @@ def list_waiting(setup: Setup) -> set[str]:
 
 
 def can_use_threads(plan: Plan, name: str) -> bool:
-    """Return whether a run gets idle cores: it takes long in one process, where they train its net or decode its files."""
+    """Return whether a run gets idle cores: it is long and in one process, and they can train or decode for it."""
     run = plan.possible_runs[name]
     has_work = bool(run.network) and (run.device == "cpu" or run.decoding_seconds(1) > 0)
     return has_work and (run.processes, run.runtime.threads) == (1, 1) and run.estimate().seconds > LONG
