@@ -92,6 +92,17 @@ def test_stored_parameters_differ_from_those_of_the_event_only_by_mixing(tiny_ru
     assert not torch.equal(stored, start)
 
 
+def test_stored_parameters_take_no_memory_and_are_restored_from_a_checkpoint_with_a_copy(tiny_run, train_of):
+    """Earlier releases kept and saved that copy, as `read`."""
+    first, second = (train_of(tiny_run(method="acid", gradient_read="stored")) for _ in range(2))
+    assert first.engine.read is first.engine.x
+    list(first.advance(0, 0))
+    second.restore(first.state() | {"read": first.engine.x.clone()})
+    for training in (first, second):
+        list(training.advance(1, 0))
+    assert torch.equal(first.engine.x, second.engine.x)
+
+
 CASES = [
     (16, graph, method, read)
     for graph in ("ring", "exponential", "complete")

@@ -186,6 +186,7 @@ class StreamedSplit(_Batches):
 
     @contextmanager
     def prefetching(self, requests: Iterable[Request]) -> Iterator[None]:
+        _ = functional.resize, Image.preinit()  # else every process would import them, which takes seconds
         is_augmented = self.augmentation != "none"
         jobs = ((torch.as_tensor(indices).tolist(), seed if is_augmented else None) for indices, seed in requests)
         self._prefetchers.append(prefetcher := Prefetcher(self._decode, jobs, self.threads))
