@@ -73,7 +73,7 @@ class Estimate:
     probe_correct: Tensor | None = None
     cosines: dict[int, Tensor] = field(default_factory=dict)
 
-    @functools.cached_property
+    @property
     def measures(self) -> Measures:
         """The finite values of `measured`, as numbers."""
         return measures.to_floats(self.measured)
