@@ -1,5 +1,6 @@
 """Tests users' own images: any files and folders load as a viewer shows them, with settings alone."""
 
+import hashlib
 import io
 import json
 import re
@@ -53,10 +54,17 @@ def saved(image, form, **options):
     return file.getvalue()
 
 
+def sign(name):
+    """Return the photo with a pixel of its own, as identical images cannot be both trained and tested on."""
+    photo = PHOTO.copy()
+    photo.putpixel((0, 0), tuple(hashlib.sha256(ascii(name).encode()).digest()[:3]))
+    return photo
+
+
 def put(root, *names, content=None):
     for name in names:
         (root / "pets" / name).parent.mkdir(parents=True, exist_ok=True)
-        (root / "pets" / name).write_bytes(saved(PHOTO, "PNG") if content is None else content)
+        (root / "pets" / name).write_bytes(saved(sign(name), "PNG") if content is None else content)
 
 
 def loaded(root, content, name="photo.jpg", size=8):
@@ -241,7 +249,8 @@ def test_deep_images_keep_their_contrast_and_a_darker_one_stays_darker(tmp_path,
     for part in ("train", "test"):
         for name, pixels in (("bright", ramp), ("dark", ramp // 4)):
             (tmp_path / "pets" / part / name).mkdir(parents=True)
-            Image.fromarray(pixels).save(tmp_path / "pets" / part / name / f"0.{suffix}")
+            turned = pixels if part == "test" else pixels[::-1]
+            Image.fromarray(turned).save(tmp_path / "pets" / part / name / f"0.{suffix}")
     bright, dark = load("folder:pets", tmp_path).test.images
     assert len(bright.unique()) == 256
     assert dark.max() in (63, 64)
@@ -354,7 +363,8 @@ def test_a_registered_reader_goes_before_holding_out(tmp_path, register):
 
 def test_only_own_streamed_images_are_turned(tmp_path, register):
     content = saved(PHOTO.transpose(STORED[3]), "JPEG", exif=exif(3))
-    put(tmp_path, "train/a/0.jpg", "val/a/0.jpg", content=content)
+    put(tmp_path, "train/a/0.jpg", content=saved(PHOTO.rotate(90), "JPEG"))
+    put(tmp_path, "val/a/0.jpg", content=content)
     (tmp_path / "imagenet").symlink_to("pets")
     register(in_memory=False)
     for name, corners in (("pets", CORNERS), ("imagenet", CORNERS[::-1, ::-1])):

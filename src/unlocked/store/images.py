@@ -1,7 +1,8 @@
 """The images of a record or checkpoint: whether they have changed since, and how to read them as its training did.
 
 `provenance.data.digest` identifies the files of own images. Where it is missing, they were read in the legacy way
-(`Description.legacy`), and only their checksum tells whether they are the same.
+(`Description.legacy`), and only their checksum tells whether they are the same. A record that may have tested on copies
+of its training images counts as one of other images, so that its run is trained again; it is still evaluated as it was.
 """
 
 import os
@@ -10,6 +11,7 @@ from typing import Any
 
 from unlocked.papers.run import Data, Run
 from unlocked.vision import data as vision_data
+from unlocked.vision.data import duplicates
 lazy from unlocked.vision.data import Dataset
 
 
@@ -34,12 +36,13 @@ def have_changed(summary: Mapping[str, Any], run: Run) -> bool:
     if run.data_set is None or not are_own(run) or recorded["checksum"] == "none":
         return False
     root = os.path.abspath(run.runtime.data_root)
-    if is_legacy(summary):
+    digest = vision_data.describe_local_copy(run.data_set.name, root, False).digest
+    if is_legacy(summary) and not digest.endswith(duplicates.MARK):
         checksum = vision_data.compute_legacy_checksum(
             run.data_set.name, root, **_list_checksum_arguments(run.data_set)
         )
         return checksum not in (None, recorded["checksum"])
-    return vision_data.describe_local_copy(run.data_set.name, root, False).digest not in ("", recorded["digest"])
+    return digest not in ("", recorded.get("digest"))
 
 
 def bind_to_files(run: Run, checkpoints: Iterable[Mapping[str, Any]]) -> Run:
@@ -56,6 +59,7 @@ def load_as_recorded(summary: Mapping[str, Any], run: Run) -> Dataset:
     runtime = run.runtime
     options: dict[str, Any] = {"device": run.device, "threads": max(2, runtime.threads), "verify": runtime.verify_data}
     legacy = is_legacy(summary)
+    options["splits_duplicates"] = not summary["provenance"]["data"].get("digest", "").endswith(duplicates.MARK)
     return vision_data.load(
         run.data_set.name, runtime.data_root, legacy=legacy, **options, **_list_checksum_arguments(run.data_set)
     )

@@ -31,6 +31,7 @@ from unlocked.store import checkpoints, integrity, migrations
 from unlocked.store.catalogue import RUN_ID, list_folders
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
+REPLACED = (*integrity.FILES, "summary.json", "summary.json.new", integrity.WEIGHTS, integrity.COUNTS_FOR, "wandb")
 HISTORY = {
     "step": "int64",  # gradients so far, over all workers
     "epoch": "float64",  # passes over the training set so far, over all workers
@@ -192,8 +193,9 @@ def finish_replacing(folder: Path) -> None:
     copy = _locate_summary_copy(folder)
     if (working / "summary.json").is_file() and integrity.find_damage(working) is None:
         checkpoints.discard_checkpoints(working)
-        for path in folder.glob("damaged-checkpoint*"):
-            path.replace(working / path.name)
+        for path in [*folder.glob("*")]:
+            if path.name not in REPLACED:  # such as a user's notes, or a damaged checkpoint
+                path.replace(working / path.name)
         if folder.exists():
             (folder / "summary.json").unlink(missing_ok=True)  # first: without it, the folder is no record
             shutil.rmtree(folder)

@@ -23,7 +23,7 @@ lazy import torch
 
 from unlocked import seeding
 from unlocked.errors import DataError, SettingError, choose
-from unlocked.vision.data import images, own
+from unlocked.vision.data import duplicates, images, own
 from unlocked.vision.data.files import explain_unreachable
 from unlocked.vision.data.registry import AUGMENTATIONS, DATASETS, Description, Part, choose_data_set
 from unlocked.vision.data.viewer import Window, scale_by_area
@@ -115,6 +115,7 @@ def load(
     download: bool = True,
     verify: bool = True,
     legacy: bool = False,
+    splits_duplicates: bool = False,
 ) -> Dataset:
     """Read a data set, downloading it first if necessary and possible.
 
@@ -133,29 +134,32 @@ def load(
         verify: Whether the files must be complete and have the published checksums. Set this to False to use files that
             differ on purpose.
         legacy: See `Description`.
+        splits_duplicates: See `Description`.
 
     Raises:
         SettingError: If an argument has an invalid value.
         DataError: If files are missing or damaged.
     """
-    about = dataclasses.replace(choose_data_set("data", name), legacy=legacy)
+    about = dataclasses.replace(choose_data_set("data", name), legacy=legacy, splits_duplicates=splits_duplicates)
     root = Path(root).expanduser()
     augmentation = choose("augmentation", augmentation or about.augmentation, AUGMENTATIONS)
     copy = _find_copy(about, root)
     digest = ""
     window = None
     if isinstance(copy, own.OwnImages):
-        train_part, test_part, source, *copies = copy.read(verify, size, threads)
+        (train_part, test_part, source, *copies), shown = copy.read(verify, size, threads)
         about = own.measure_normalisation(about, train_part) if about.is_folder else about
         digest = "" if legacy else copy.digest
         window = copy.window
     else:
         train_part, test_part, source, *copies = copy.read(verify) if copy else about.read(root, download, verify)
+        shown = np.full(len(train_part[1]), "")
     size = size or (min(about.size, train_part[0].shape[-1]) if about.in_memory else about.size)
     style = augmentation, size, threads, isinstance(copy, own.OwnImages), window
+    shown, _ = _limit((shown, train_part[1]), "train_limit", train_limit)
     train_part = _limit(train_part, "train_limit", train_limit)
     if validation is not None:
-        train_part, test_part = _hold_out(train_part, validation)
+        train_part, test_part = _hold_out(train_part, validation, duplicates.find_originals(shown.tolist()))
     train = _build_split(about, train_part, *style)
     test = _build_split(about, _limit(test_part, "test_limit", test_limit), *style)
     sha = hashlib.sha256()
@@ -181,13 +185,13 @@ def _limit(part: Part, setting: str, limit: int | None) -> Part:
     return images[subset], labels[subset]
 
 
-def _hold_out(part: Part, share: float) -> tuple[Part, Part]:
-    """Split samples into those that train and a fixed random share for validation."""
+def _hold_out(part: Part, share: float, originals: np.ndarray) -> tuple[Part, Part]:
+    """Split samples into those that train and a fixed random share for validation. Each goes with its original."""
     images, labels = part
     count = math.ceil(len(labels) * share)
-    if not 0 < count < len(labels):
+    is_held_out = (seeding.generator(SUBSET_SEED, "validation").permutation(len(labels)) < count)[originals]
+    if not 0 < is_held_out.sum() < len(labels):
         raise SettingError("validation", share, f"must hold out some of the {len(labels)} samples, but not all")
-    is_held_out = seeding.generator(SUBSET_SEED, "validation").permutation(len(labels)) < count
     return (images[~is_held_out], labels[~is_held_out]), (images[is_held_out], labels[is_held_out])
 
 

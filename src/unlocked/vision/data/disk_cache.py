@@ -25,7 +25,9 @@ from unlocked._utils.console import say
 FOLDER = ".decoded"  # hidden, so that it is not mistaken for a class
 
 
-def load_array(files: Sequence[str], folder: Path, name: str, decode: Callable[[], np.ndarray]) -> np.ndarray:
+def load_array(
+    files: Sequence[str], folder: Path, name: str, decode: Callable[[], np.ndarray], is_editable: bool = False
+) -> np.ndarray:
     """Return the array that `decode` creates from `files`, which are below `folder`, using the cache.
 
     The array is memory-mapped from the cached file. It can be modified, which does not change the file. If it cannot be
@@ -37,14 +39,18 @@ def load_array(files: Sequence[str], folder: Path, name: str, decode: Callable[[
         with path.open("xb") as file:
             np.save(file, once())
 
-    mapped = load_path(files, folder, (name, ".npy"), save, functools.partial(np.load, mmap_mode="c"))
+    mapped = load_path(files, folder, (name, ".npy"), save, functools.partial(np.load, mmap_mode="c"), is_editable)
     return once() if mapped is None else mapped
 
 
-def load_value(files: Sequence[str], folder: Path, name: str, compute: Callable[[], Any]) -> Any:
+def load_value(
+    files: Sequence[str], folder: Path, name: str, compute: Callable[[], Any], is_editable: bool = False
+) -> Any:
     """Return the small JSON value that `compute` derives from `files`, which are below `folder`, using the cache."""
     text = functools.cache(lambda: json.dumps(compute()))
-    stored = load_path(files, folder, (name, ".json"), lambda path: path.write_text(text()), Path.read_text)
+    stored = load_path(
+        files, folder, (name, ".json"), lambda path: path.write_text(text()), Path.read_text, is_editable
+    )
     return json.loads(stored or text())
 
 
@@ -54,6 +60,7 @@ def load_path[T](
     name: tuple[str, str],
     write: Callable[[Path], object],
     read: Callable[[Path], T],
+    is_editable: bool = False,
 ) -> T | None:
     """Return `read(path)` for a cached file or folder, creating it first with `write(path)` if necessary.
 
@@ -65,12 +72,16 @@ def load_path[T](
         name: Beginning and end of its name; a hash that identifies the original files is put between them.
         write: Creates the file or folder at a given path.
         read: Reads it from a given path.
+        is_editable: Also tell the files by their inodes and the times of their last change, which no program can set
+            back. A copy of the folder is then read anew.
 
     Returns:
         The result of `read`, or None if it cannot be stored, e.g. because the disk is full.
     """
     stats = [(os.path.relpath(path, folder), os.stat(path)) for path in files]
     listing = repr([(path, stat.st_size, stat.st_mtime_ns) for path, stat in stats])
+    if is_editable:
+        listing += repr([(stat.st_ino, stat.st_ctime_ns) for _, stat in stats])
     file = f"-{hashlib.sha256(listing.encode()).hexdigest()[:16]}".join(name)
     places = folder / FOLDER, cache.cache_folder(folder)
     for place in places:

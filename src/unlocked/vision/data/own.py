@@ -9,10 +9,11 @@ import hashlib
 import io
 import itertools
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -20,7 +21,7 @@ from unlocked import seeding
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
 from unlocked.errors import DataError
-from unlocked.vision.data import disk_cache, images, viewer
+from unlocked.vision.data import disk_cache, duplicates, images, viewer
 from unlocked.vision.data.layouts import Encoded, list_subfolders, normalise_unicode
 from unlocked.vision.data.own_layouts import Layout, find_layout
 from unlocked.vision.data.registry import Description, Part, Read
@@ -57,12 +58,26 @@ class OwnImages(images.EncodedImages):
         """SHA-256 of the images' files, names and classes. Moving or copying the folder does not change it."""
         sha = hashlib.sha256()
         for name, part in self.parts.items():
-            contents = disk_cache.load_value(
-                part.files, self.folder, f"{name}.digest", functools.partial(_hash_files, part)
-            )
+            contents = self._load_value(part, f"{name}.digest", functools.partial(_hash_files, part))
             names = _list_names(part) if part.column is None else []
             sha.update(ascii([contents, names, part.classes.tolist()]).encode())
-        return sha.hexdigest()
+        shown = [digest for digests in self._pixel_digests.values() for digest in digests if digest]
+        return sha.hexdigest() + (duplicates.MARK if len({*shown}) < len(shown) else "")
+
+    @functools.cached_property
+    def _pixel_digests(self) -> dict[str, list[str]]:
+        """What each image of each part shows. They are empty where identical images are not looked for."""
+        if self.about.legacy or self.about.splits_duplicates:
+            return {name: [""] * len(part.classes) for name, part in self.parts.items()}
+        return {
+            name: self._load_value(
+                part, f"{name}.pixels", functools.partial(duplicates.hash_pixels, part.contents(), self.window)
+            )
+            for name, part in self.parts.items()
+        }
+
+    def _load_value(self, part: Encoded, name: str, compute: Callable[[], Any]) -> Any:
+        return disk_cache.load_value(part.files, self.folder, name, compute, is_editable=True)
 
     @functools.cached_property
     def window(self) -> viewer.Window:
@@ -71,35 +86,43 @@ class OwnImages(images.EncodedImages):
             return None
         part = self.train
         headers = viewer.read_headers(part.contents())
-        window = disk_cache.load_value(part.files, self.folder, "window", lambda: viewer.choose_window(headers))
+        window = self._load_value(part, "window", lambda: viewer.choose_window(headers))
         return (window[0], window[1]) if window else None
 
-    def read(self, verify: bool, size: int | None, threads: int) -> Read:
-        """Return images of size × size pixels and their labels, like any reader of a data set (`registry.Read`)."""
+    def read(self, verify: bool, size: int | None, threads: int) -> tuple[Read, np.ndarray]:
+        """Return images of size × size pixels as any reader does, and a digest of what each training image shows."""
         self._check(verify)
         size = size or self._choose_size()
         parts = []
+        digests = []
         left_out = list(self.left_out)
         notes = [] if self.about.is_folder else [self.describe_share(self.counts[0])]
         for name, part in self.parts.items():
             pixels, labels, is_shown = self._read_part(name, part, size, threads)
             rows = np.flatnonzero(~is_shown).tolist()
-            left_out += [part.files[row] if part.column is None else f"row {row} of the {name} table" for row in rows]
+            left_out += [self._name_image(name, row) for row in rows]
+            shown = np.array(self._pixel_digests[name])[is_shown]
             if self.test is None:
                 held = self._hold_out(is_shown)
                 parts += [(pixels[~held], labels[~held]), (pixels[held], labels[held])]
+                digests.append(shown[~held])
                 notes.append("a fifth held out for testing")
             else:
                 parts.append((pixels, labels))
+                digests.append(shown)
         if left_out:
             files = plural(len(left_out), "file")
-            named = ", ".join([*left_out[:MAX_NAMED_FILES], "..."] if len(left_out) > MAX_NAMED_FILES else left_out)
+            named = _name_some(left_out)
             say(f"left out {files} without a readable image or a class: {named}{viewer.advise_on_formats(left_out)}")
             notes.append(f"{files} left out")
         if not all(len(labels) for _, labels in parts):
             right = "add some, or arrange them as train/<class>/ and test/<class>/"
             raise DataError(f"{self.source}: has too few readable images for a training set and a test set: {right}")
-        return parts[0], parts[1], self.source, ", ".join(filter(None, notes))
+        return (parts[0], parts[1], self.source, ", ".join(filter(None, notes))), digests[0]
+
+    def _name_image(self, name: str, row: int) -> str:
+        part = self.parts[name]
+        return part.files[row] if part.column is None else f"row {row} of the {name} table"
 
     def _check(self, verify: bool) -> None:
         if self.about.is_folder and self.classes < 2:
@@ -108,6 +131,18 @@ class OwnImages(images.EncodedImages):
         if self.guess:
             say(f"{self.source}: {self.guess}")
         self._check_losses()
+        self._refuse_shared_images()
+
+    def _refuse_shared_images(self) -> None:
+        trained = {digest: row for row, digest in enumerate(self._pixel_digests["train"]) if digest}
+        pairs = [
+            f"{self._name_image('test', row)} = {self._name_image('train', trained[digest])}"
+            for row, digest in enumerate(self._pixel_digests.get("test", ()))
+            if digest in trained
+        ]
+        if pairs:
+            problem = f"the training set has images identical to {plural(len(pairs), 'test image')}"
+            raise DataError(f"{self.source}: {problem}: remove them from one of the two: {_name_some(pairs)}")
 
     def _check_losses(self) -> None:
         """Refuse images that would become blank, and warn if much is cropped. Judged on a sample."""
@@ -128,15 +163,18 @@ class OwnImages(images.EncodedImages):
         """Return a mask that holds out about a fifth of the readable images.
 
         It depends on nothing but a file's name within its class, or in a table on the image's bytes. So an image stays
-        on its side whatever happens to the others.
+        on its side whatever happens to the others, except that identical images all go with their original.
         """
         if self.about.legacy:
             return _hold_out_by_position(self.labels["train"][is_shown])
         part = self.train
         if part.column is None:
-            return np.array(_hold_out_by_hash(map(os.fsencode, _list_names(part))))[is_shown]
-        is_held_out = disk_cache.load_value(part.files, self.folder, "held", lambda: _hold_out_by_hash(part.contents()))
-        return np.array(is_held_out)[is_shown]
+            names = _list_names(part)
+            is_held_out = _hold_out_by_hash(map(os.fsencode, names))
+        else:
+            names = []
+            is_held_out = self._load_value(part, "held", lambda: _hold_out_by_hash(part.contents()))
+        return np.array(is_held_out)[duplicates.find_originals(self._pixel_digests["train"], names)][is_shown]
 
     def _choose_size(self) -> int:
         """Return the usual size, or that of the largest training image if all are smaller."""
@@ -158,8 +196,8 @@ class OwnImages(images.EncodedImages):
             form += ".area"
         if self.window:
             form += ".{}to{}".format(*self.window)
-        pixels = disk_cache.load_array(part.files, self.folder, form, lambda: decode()[0])
-        is_shown = np.array(disk_cache.load_value(part.files, self.folder, form, lambda: decode()[1]))
+        pixels = disk_cache.load_array(part.files, self.folder, form, lambda: decode()[0], is_editable=True)
+        is_shown = np.array(self._load_value(part, form, lambda: decode()[1]))
         return pixels, labels[is_shown], is_shown
 
     def _decode(self, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, list[bool]]:
@@ -240,6 +278,10 @@ def _sort(layout: Layout) -> Layout:
         return Encoded([part.files[row] for row in order], part.classes[order])
 
     return layout._replace(train=sort(layout.train), test=layout.test and sort(layout.test))
+
+
+def _name_some(names: list[str]) -> str:
+    return ", ".join([*names[:MAX_NAMED_FILES], "..."] if len(names) > MAX_NAMED_FILES else names)
 
 
 def _list_names(part: Encoded) -> list[str]:

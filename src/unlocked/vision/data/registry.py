@@ -59,6 +59,8 @@ class Description:
         digest: Of own images that `there` has found: a digest of their files.
         legacy: Whether own images are read as for records that have no such digest: the held-out ones are chosen by
             their position, grey values of 16 bits are taken to use them all, and crops have a black border.
+        splits_duplicates: Whether identical own images may be on both sides, as for records whose digest has no
+            `duplicates.MARK`.
     """
 
     name: str
@@ -83,6 +85,7 @@ class Description:
     benchmark: bool = False
     digest: str = ""
     legacy: bool = False
+    splits_duplicates: bool = False
 
     @property
     def channels(self) -> int:
