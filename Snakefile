@@ -32,7 +32,7 @@ wildcard_constraints:
 rule all:
     input:
         lambda w: list_outputs("all"),
-        lambda w: rules.study.output if PLAN.study else list_table_of_runs(),
+        lambda w: STUDY.output if PLAN.study else list_table_of_runs(),
 
 
 for group in GROUPS:

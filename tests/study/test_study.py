@@ -22,7 +22,7 @@ from unlocked.items.frames import Frames
 from unlocked.report.sources import Sources
 from unlocked.report.study import Results, write_results
 from unlocked.store import record
-from unlocked.tracking.study import upload_report
+from unlocked.tracking.study import upload_report, write_report
 from unlocked.workflow.choice import choose_work
 from unlocked.workflow.setup import read_setup
 
@@ -101,6 +101,8 @@ def invent_results(study, measure):
         ({"tune": {}, "validation": 0.1}, "validation"),
         ({"validation": 0.999}, "batch_size"),
         ({"seeds": [0, 0]}, "seeds"),
+        ({"settings": {"strength": 0.5}, "methods": {"ours": {"method": "baseline"}}}, "settings.strength"),
+        ({"settings": {"rate": 2}, "methods": {"a": {"rate": 1}, "b": {"rate": 3}}}, "settings.rate"),
         ({"seeds": [0, 100]}, "tuning_seeds"),
     ],
 )
@@ -114,6 +116,82 @@ def test_a_mistake_gets_one_line(mistake, named):
 def test_no_setting_of_the_papers_is_ignored(config):
     with pytest.raises(SettingError, match=next(iter(config))):
         set_up(GOSSIP, **config)
+
+
+def test_the_images_of_the_tuning_are_never_the_test_set():
+    with pytest.raises(SettingError, match=r"data\.validation"):
+        set_up(GOSSIP, set="acid.training.data.validation=0.2")
+
+
+@pytest.mark.parametrize("entry", ["vary", "tune", "methods"])
+def test_a_given_setting_outlasts_the_one_from_which_it_is_derived(entry):
+    file = {"like": "forward_gradient_table_3 published=88.9", "settings": {"averaged": True}, "methods": {"a": {}}}
+    change = {"a": {"space": "activity"}} if entry == "methods" else {"space": ["activity"]}
+    study = set_up(file | {entry: change}).plan.study
+    assert {(run.space, run.averaged) for run in study.runs.values()} == {("activity", True)}
+
+
+def test_the_caption_has_the_settings_of_the_runs():
+    """Without `space`, which `like` has and backpropagation lacks."""
+    file = {"like": "forward_gradient_table_3 published=88.9", "methods": {"a": {"guess": "global"}}}
+    caption = invent_results(set_up(file).plan.study, lambda _: 0.5).write_captions()["table"]
+    assert "target = global" in caption
+    assert "space" not in caption
+
+
+def test_runs_on_another_copy_of_the_data_are_neither_averaged_nor_paired():
+    study = set_up(GOSSIP | {"tune": {}}).plan.study
+    frames = invent_results(study, lambda run: 0.5 + run.seed / 10).frames
+    odd = study.arms[0].candidates[0].runs[0]
+    runs = frames.runs.assign(data_checksum="a", data_copies="", **{"data.name": "cifar10"})
+    runs.loc[odd, ["data_checksum", "data_copies"]] = "b", "JPEG copies"
+    results = Results(study, Frames(runs, frames.history))
+    assert results.numbers[["test_accuracy", "seeds", "pairs"]].round(6).to_numpy().tolist() == [[65, 2, 0], [60, 3, 2]]
+    assert results.numbers["difference"][1] == 0
+    assert odd in results.write_captions()["table"]
+
+
+@pytest.mark.parametrize("name", ["table.tex", "table.csv", "tuning.png"])
+def test_a_users_file_is_not_replaced(name):
+    Path("mine").mkdir()
+    Path("mine", name).write_text("mine")
+    with pytest.raises(SettingError, match=name):
+        set_up(GOSSIP)
+
+
+def test_a_study_that_no_longer_tunes_deletes_only_its_own_figure():
+    write_results(invent_results(set_up(GOSSIP).plan.study, lambda _: 0.5), Path("mine"))
+    Path("mine/tuning.tex").write_text("mine")
+    untuned = invent_results(set_up(GOSSIP | {"tune": {}}).plan.study, lambda _: 0.5)
+    write_results(untuned, Path("mine"))
+    Path("mine/tuning.csv").write_text("mine")
+    write_results(untuned, Path("mine"))
+    assert sorted(path.name for path in Path("mine").glob("tuning.*")) == ["tuning.csv", "tuning.tex"]
+
+
+@pytest.mark.parametrize("finished", [0, 1, 4, 6, 7, 24])
+def test_any_state_of_a_study_is_drawn_and_reported(finished):
+    study = set_up(GOSSIP).plan.study
+    done = [*dict.fromkeys([*study.trials, *study.runs])][:finished]
+    results = invent_results(study, lambda run: 0.5 if run.id in done else None)
+    write_results(results, Path("mine"))
+    write_report(results, "", Path("mine"))
+    assert ("unfinished" in Path("mine/table.md").read_text()) == (finished < 24)
+    assert json.loads(Path("mine/wandb_report.json").read_text())
+    set_up(GOSSIP)  # which knows these files as its own
+
+
+@pytest.mark.slow
+def test_a_failed_upload_costs_no_table(monkeypatch):
+    monkeypatch.setenv("HOME", str(Path.cwd()))
+    monkeypatch.delenv("WANDB_API_KEY", raising=False)
+    set_up(GOSSIP | {"tune": {}, "seeds": [0], "methods": {"ours": {}}})
+    words = ["study", "mine.yaml", "--cores", "1", "--config", "wandb_upload=true", "keep_weights=true"]
+    done = flow.finish([sys.executable, "-m", "unlocked", *words], Path.cwd())
+    assert done.returncode
+    assert "nothing was uploaded" in done.stderr
+    assert "nanobind" not in done.stderr
+    assert pd.read_csv("mine/table.csv")["seeds"].tolist() == [1]
 
 
 def test_the_command_line_comes_before_the_file():

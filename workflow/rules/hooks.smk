@@ -23,6 +23,8 @@ def start_call():
     for folder in (setup.results, setup.figures):
         if not os.access(existing := closest_existing(folder), os.W_OK):
             sys.exit(f"unlocked: {existing} cannot be written: make it writable, or --config results=... figures=...")
+    if line := setup.explain_full_disk():
+        sys.exit(f"unlocked: {line}")
     atexit.register(shutil.rmtree, CALL_FOLDER, ignore_errors=True)
     allow_one_timer(workflow.scheduler)
     # Snakemake's handler takes a lock, and would wait for ever in the thread that holds it.

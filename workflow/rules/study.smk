@@ -16,14 +16,30 @@ if PLAN.study:
             chosen_earlier=lambda w: list_goals(list_chosen_runs(SETUP)),
             chosen_now=list_tuned_runs,
         output:
-            multiext(f"{SETUP.figures}/table", ".tex", ".md", ".csv"),
-            curves=report(f"{SETUP.figures}/curves.png"),
-            page=f"{SETUP.figures}/page.tex",
+            # If the job fails, those of an earlier call stay.
+            *(update(f"{SETUP.figures}/table.{suffix}") for suffix in ("tex", "md", "csv")),
+            curves=report(update(f"{SETUP.figures}/curves.png")),
+            page=update(f"{SETUP.figures}/page.tex"),
             due=touch(f"{CALL_FOLDER}/drawn"),  # of this call, because missing inputs alone start no job
         log:
             f"{RESULTS}/{SCALE}/logs/study-{revision.digest(str(SETUP.figures))}.log",
         localrule: True
         conda:
             "../../environment.yml"
+        params:
+            step="draw",
         script:
             "../scripts/draw_study.py"
+
+    use rule study as upload_study with:
+        # A job of its own, so that a failure in W&B costs no table.
+        input:
+            rules.study.output,
+        output:
+            touch(f"{CALL_FOLDER}/uploaded"),
+        log:
+            f"{RESULTS}/{SCALE}/logs/upload-{revision.digest(str(SETUP.figures))}.log",
+        params:
+            step="upload",
+
+    STUDY = rules.upload_study if SETUP.settings.wandb_upload else rules.study

@@ -83,4 +83,6 @@ def _name_data(data: Data) -> str:
         changes.append(f"{data.size}×{data.size}")
     if data.train_limit:
         changes.append(f"{data.train_limit} training images")
+    if data.validation:
+        changes.append(f"tested on {100 * data.validation:g} % of the training images, not on the test set")
     return f"{about.title} ({', '.join(changes)})" if changes else about.title

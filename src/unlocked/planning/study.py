@@ -19,7 +19,7 @@ from unlocked.planning.item import Planned
 from unlocked.planning.schema import expand_grid
 from unlocked.planning.selection import Selected, parse_words, select_cells
 from unlocked.planning.yaml_reader import read_yaml
-from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, prefixing_errors, setting
+from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, list_dotted_names, prefixing_errors, setting
 
 
 @dataclass(frozen=True)
@@ -177,9 +177,9 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
         runs.update({run.id: run for run in added})
         return tuple(run.id for run in added)
 
-    def plan_candidate(method: Run, values: Mapping[str, Any]) -> Candidate:
+    def plan_candidate(method: Run, given: Mapping[str, Any], values: Mapping[str, Any]) -> Candidate:
         with prefixing_errors("tune"):
-            run = change_run(plan, method, values)
+            run = _keep_given(plan, change_run(plan, method, values), {**given, **values})
         trials = add_runs(run, file.tuning_seeds, {"data.validation": file.validation}) if values else ()
         return Candidate(values, trials, add_runs(run, file.seeds, {}))
 
@@ -191,14 +191,37 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
         like = _select_cell(plan, file.like)
         with prefixing_errors("settings"):
             start = change_run(plan, plan.possible_runs[like.runs[0]], file.settings)
+        if share := start.get("data.validation"):
+            right = "would test on the images that the study tunes on: leave it out, and give the share as `validation`"
+            raise SettingError("data.validation", share, right)
         arms = []
         for column in expand_grid(file.vary):
             with prefixing_errors("vary"):
                 varied = change_run(plan, start, column)
-            for name, method in _plan_methods(plan, varied, file.methods).items():
-                candidates = tuple(plan_candidate(method, values) for values in expand_grid(file.tune))
+            shared = {**file.settings, **column}
+            for name, method in _plan_methods(plan, varied, shared, file.methods).items():
+                given = shared | file.methods[name]
+                candidates = tuple(plan_candidate(method, given, values) for values in expand_grid(file.tune))
                 arms.append(Arm(name, next(iter(column.values()), None), candidates))
+        _refuse_idle_settings(file, arms, runs)
     return Study(path, file, like, start, tuple(arms), runs)
+
+
+def _keep_given(plan: Planned, run: Run, given: Mapping[str, Any]) -> Run:
+    """Return a run with all `given` settings that its kind has. A later change may have derived them anew."""
+    return change_run(plan, run, {key: value for key, value in given.items() if key in list_dotted_names(type(run))})
+
+
+def _refuse_idle_settings(file: StudyFile, arms: Sequence[Arm], runs: Mapping[str, Run]) -> None:
+    """Raise `SettingError` for a setting of all methods that each of them lacks, or sets itself."""
+    kinds = {arm.method: type(runs[arm.candidates[0].runs[0]]) for arm in arms}
+    for entry in ("settings", "vary"):
+        for key, value in file[entry].items():
+            names = (
+                name for name, kind in kinds.items() if key in list_dotted_names(kind) or key.startswith("options.")
+            )
+            if all(key in file.methods[name] for name in names):
+                raise SettingError(f"{entry}.{key}", value, "has no effect: every method lacks it, or sets it itself")
 
 
 def _select_cell(plan: Planned, text: str) -> Selected:
@@ -213,12 +236,12 @@ def _select_cell(plan: Planned, text: str) -> Selected:
     return first
 
 
-def _plan_methods(plan: Planned, start: Run, methods: Mapping[str, Any]) -> dict[str, Run]:
+def _plan_methods(plan: Planned, start: Run, shared: Mapping[str, Any], methods: Mapping[str, Any]) -> dict[str, Run]:
     """Return a run of each method by its name."""
     runs: dict[str, Run] = {}
     for name, changes in methods.items():
         with prefixing_errors(f"methods.{name}"):
-            run = change_run(plan, start, changes)
+            run = _keep_given(plan, change_run(plan, start, changes), {**shared, **changes})
         if twin := next((other for other in runs if runs[other].id == run.id), None):
             raise SettingError(f"methods.{name}", changes, f"gives the runs of {twin!r}: change another setting")
         runs[name] = run

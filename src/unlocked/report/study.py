@@ -19,11 +19,12 @@ from unlocked._utils.units import join_words
 from unlocked.analysis.inference import Effect, summarise
 from unlocked.items import latex, output, style
 from unlocked.items.context import note_of_copies
-from unlocked.items.copies import note_copies
+from unlocked.items.copies import find_other_copies, note_copies
 from unlocked.items.frames import Frames
 from unlocked.items.networks import describe_network
 from unlocked.items.table import NONE
 from unlocked.papers import PAPERS
+from unlocked.planning import study_files
 from unlocked.planning.captions import describe_data
 from unlocked.planning.study import Arm, Study
 
@@ -80,18 +81,24 @@ class Results:
         self.frames = frames
         percent = 100 * frames.completed.column("test_accuracy").astype(float)
         self.accuracies = percent.reindex(frames.runs.index).to_dict()  # NaN if diverged
+        columns = pd.Series({name: str(arm.column) for arm in study.arms for name in self._list_chosen(arm)}, dtype=str)
+        self.other_copies = find_other_copies(frames.runs[frames.runs.index.isin(columns.index)], columns, ())
         self.numbers = pd.DataFrame(map(self._summarise, study.arms))
 
-    def list_runs(self, arm: Arm) -> tuple[str, ...]:
-        """Return the runs that count, one for each seed; none if nothing is chosen."""
+    def _list_chosen(self, arm: Arm) -> tuple[str, ...]:
         chosen = arm.choose(self.accuracies)
         return chosen.runs if chosen else ()
+
+    def list_runs(self, arm: Arm) -> list[str]:
+        """Return the runs that count: those of the chosen values, on the copy of the data that most of a column has."""
+        return [name for name in self._list_chosen(arm) if name not in self.other_copies]
 
     def name_column(self, value: Any) -> str:
         return f"{get_title(self.study.varied)} = {format_value(value)}" if self.study.varied else ""
 
     def _list_accuracies(self, arm: Arm) -> pd.Series:
-        return pd.Series([self.accuracies.get(name) for name in self.list_runs(arm)], dtype=float)
+        by_seed = {self.study.runs[name].seed: self.accuracies.get(name) for name in self.list_runs(arm)}
+        return pd.Series(by_seed, dtype=float)
 
     def _summarise(self, arm: Arm) -> dict[str, Any]:
         """Return a row of the CSV file."""
@@ -171,8 +178,8 @@ class Results:
 
         keys = dict.fromkeys([*study.like.cell.settings, "optim.lr", *file.settings])
         told = {"data.name", "model.name", "model.width", "optim.epochs", "optim.batch_size", *file.tune, *file.vary}
-        shared = {key: value for key in keys if key not in told and (value := study.start.get(key)) is not None}
-        counted = self.frames.runs.drop(index=study.trials, errors="ignore")
+        shared = {key: values for key in keys if key not in told and (values := self._list_trained_values(key))}
+        counted = self.frames.runs[self.frames.runs.index.isin([n for arm in study.arms for n in self.list_runs(arm)])]
         captions = TEMPLATES.get_template("captions.j2").make_module(
             {
                 "file": file,
@@ -187,10 +194,17 @@ class Results:
                 "batches": list_values("optim.batch_size"),
                 "shared": shared,
                 "has_edges": self.numbers.filter(like=" at edge").any(axis=None),
-                "copies": note_of_copies(counted) + note_copies(counted),
+                "copies": note_of_copies(counted) + note_copies(counted, self.other_copies),
             }
         )
         return {name: " ".join(getattr(captions, name).split()) for name in ("table", *FIGURES)}
+
+    def _list_trained_values(self, key: str) -> list[Any]:
+        """Return a setting of the runs of the methods that do not change it: its values, each once."""
+        study = self.study
+        arms = [arm for arm in study.arms if key not in study.file.methods[arm.method]]
+        values = dict.fromkeys(study.runs[one.runs[0]].get(key) for arm in arms for one in arm.candidates)
+        return [value for value in values if value is not None]
 
     # The figures
 
@@ -261,7 +275,7 @@ class Results:
             for candidate in finished:
                 score = {"validation_accuracy": candidate.score(self.accuracies), "chosen": candidate is chosen}
                 drawn.append(self._label_rows(arm) | dict(candidate.values) | score)
-        return self._finish(figure, pd.DataFrame(drawn))
+        return self._finish(figure, pd.DataFrame(drawn, columns=None if drawn else ["method", "validation_accuracy"]))
 
     def _label_rows(self, arm: Arm) -> dict[str, Any]:
         return {"method": arm.method, **({self.study.varied: arm.column} if self.study.varied else {})}
@@ -284,15 +298,15 @@ def write_results(results: Results, folder: Path) -> None:
     """Write `table`, `curves`, `tuning` and `page` into a folder, each in its formats."""
     captions = results.write_captions()
     figures = {"curves": results.draw_curves()}
-    for path in folder.glob("tuning.*"):  # of a study that no longer tunes
-        path.unlink()
     if results.study.file.tune:
         figures["tuning"] = results.draw_tuning()
+    else:
+        study_files.delete_tuning(folder)
+    _write_numbers(results.numbers, folder / "table.csv")  # first, as it tells whose the other files are
     label = re.sub(r"[^A-Za-z0-9]+", "-", results.study.path.stem)
     texts = results.tabulate() | {"caption": captions["table"], "figures": {name: captions[name] for name in figures}}
     for name in ("table.tex", "table.md", "page.tex"):
         output.write_text(folder / name, TEMPLATES.get_template(f"{name}.j2").render(texts, label=label))
-    _write_numbers(results.numbers, folder / "table.csv")
     for name, figure in figures.items():
         _write_numbers(figure.numbers, folder / f"{name}.csv")
         box = output.lay_out(figure.canvas)

@@ -10,7 +10,9 @@ import hashlib
 import itertools
 import json
 import os
+import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -159,6 +161,13 @@ def refuse_impossible(folder: Path) -> None:
             raise StorageError(f"{path} is a link to {os.readlink(path)}, which is not there: choose another folder")
         if path.exists() and not path.is_dir():
             raise StorageError(f"{path} is a file where a folder should be: remove it, or choose another folder")
+
+
+def is_full(path: Path) -> bool:
+    """Return whether the disk of a folder, which need not exist yet, has less than a megabyte free."""
+    with suppress(OSError):
+        return shutil.disk_usage(closest_existing(path)).free < 2**20
+    return False
 
 
 def closest_existing(folder: Path) -> Path:

@@ -23,7 +23,9 @@ def define_report(results: Results, table: str, to: dict[str, str] = reports.NOW
         arms = [arm for arm in study.arms if arm.column == column]
         panels = [reports.make_panel("over_epochs", metric, place, len(arms)) for place, metric in enumerate(logged)]
         runs = {arm.method: results.list_runs(arm) for arm in arms}
-        blocks += [library.H2(results.name_column(column) or "Curves"), _plot_runs(runs, ["Group"], panels, to)]
+        blocks.append(library.H2(results.name_column(column) or "Curves"))
+        if any(runs.values()):  # else the tuning is still under way
+            blocks.append(_plot_runs(runs, ["Group"], panels, to))
         if study.file.tune:
             panel = reports.make_panel("over_epochs", "test_accuracy", 0, len(arms) * len(arms[0].candidates))
             panel.title = "tuning: accuracy on the held-out training images"

@@ -13,13 +13,13 @@ from typing import Any
 from unlocked import revision
 from unlocked.errors import SettingError, choose
 from unlocked.papers import PAPERS
-from unlocked.planning import config, published
+from unlocked.planning import config, published, study_files
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.shipped_files import OWN, is_shipped
 from unlocked.planning.study import read_study
 from unlocked.settings import Settings, build, list_dotted_names, setting
 from unlocked.store.catalogue import Catalogue
-from unlocked.store.integrity import refuse_impossible
+from unlocked.store.integrity import is_full, refuse_impossible
 
 NO_BRACES = r"[^{}]+"  # for folder names, because Snakemake reads braces as wildcards
 TRUTH = {"true": True, "false": False}  # Snakemake passes these words of a command line on as text
@@ -72,6 +72,11 @@ class Setup:
         return (
             self.pauses or bool(self.settings.cells) or ("compare" in self.plan.runtime and not self.plan.only_shipped)
         )
+
+    def explain_full_disk(self) -> str:
+        """Return a line if the disk of the results, of the figures or of Snakemake's own files is full."""
+        folder = next(filter(is_full, (self.results, self.figures, Path())), None)
+        return f"{folder.absolute()} has no space left: free some, and the next call goes on" if folder else ""
 
     def format_options(self, without: Container[str] = ()) -> str:
         """Return the settings as options of the `unlocked` command, `without` some of the runtime settings."""
@@ -130,6 +135,8 @@ def read_setup(values: Mapping[str, Any]) -> Setup:
     refuse_impossible(results)
     refuse_impossible(figures)
     plan = Plan(settings.scale, settings.set, runtime, study=study)
+    if plan.study:
+        study_files.refuse_overwriting(figures, tunes=bool(plan.study.file.tune))
     setup = Setup(settings, plan, figures, Catalogue(plan, results, figures))
     if plan.only_shipped and (setup.is_limited or settings.again):
         raise SettingError("reuse", "shipped", "trains nothing: leave it out, shipped runs count without it")
