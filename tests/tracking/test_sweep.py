@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from fakes import wandb_here
 from unlocked import cli
 from unlocked.planning.config import ROOT, run_from_file
 
@@ -60,3 +61,12 @@ def test_every_point_is_a_run_of_its_own(monkeypatch: pytest.MonkeyPatch, tmp_pa
         assert run.runtime.wandb == "online"
         ids.add(run.id)
     assert len(ids) == len(points) == 36
+
+
+def test_a_point_that_was_trained_before_is_sent_to_the_sweep(tiny_run, trained, monkeypatch, tmp_path):
+    finished = trained(tiny_run())
+    with wandb_here(monkeypatch, tmp_path) as server:
+        monkeypatch.setenv("WANDB_SWEEP_ID", "second")
+        monkeypatch.setenv("WANDB_RUN_ID", "point")
+        assert trained(tiny_run({"runtime.wandb": "online"})).is_same(finished)
+    assert server.runs["point"]["summary"]["test_accuracy"] == finished.summary["metrics"]["test_accuracy"]

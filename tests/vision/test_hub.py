@@ -30,6 +30,8 @@ class Handler(BaseHTTPRequestHandler):
     def answer(self):
         if (whole := self.server.files.get(self.path)) is None:
             return self.send_error(404)
+        if self.headers.get("Authorization"):
+            return self.send_error(401)
         self.start = int(self.headers.get("Range", "bytes=0-").removeprefix("bytes=").partition("-")[0])
         self.send_response(206 if self.start else 200)
         self.send_header("X-Repo-Commit", self.path.split("/")[5])
@@ -106,6 +108,21 @@ def test_a_dropped_connection_goes_on_where_it_was(publish, server, tmp_path):
     server.drops = 1
     assert np.array_equal(served(data.load("cifar10", tmp_path / "data").train), images)
     assert [start > 0 for start in server.starts] == [False, True, False]
+
+
+def test_an_expired_login_stops_no_download(publish, tmp_path, monkeypatch):
+    images = publish("cifar10")
+    monkeypatch.setattr(constants, "HF_HUB_DISABLE_IMPLICIT_TOKEN", False)
+    monkeypatch.setenv("HF_TOKEN", "hf_expired")
+    assert np.array_equal(served(data.load("cifar10", tmp_path / "data").train), images)
+
+
+def test_a_damaged_file_in_the_cache_is_fetched_again(publish, tmp_path):
+    images = publish("cifar10")
+    data.load("cifar10", tmp_path / "first")
+    for path in tmp_path.glob("cache/*/snapshots/*/*/*.parquet"):
+        path.write_bytes(path.read_bytes()[:-40] + bytes(40))
+    assert np.array_equal(served(data.load("cifar10", tmp_path / "second").train), images)
 
 
 def change_a_pixel(images, _labels):

@@ -14,11 +14,9 @@ import re
 import shutil
 import subprocess
 import sys
-import urllib.error
-import urllib.request
+import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -30,9 +28,11 @@ from unlocked.errors import DataError, choose, format_one_line
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store.provenance import describe_process
+lazy from unlocked.store.record import Record
 
 THREAD = ThreadPoolExecutor(max_workers=1, thread_name_prefix="wandb")  # makes all calls to W&B
 SECONDS_TO_UPLOAD = 120  # time limit at the end of a run
+SECONDS_TO_ANSWER = 10  # for the server, before a run is kept offline
 UPLOAD_COMMAND = "unlocked report --wandb --upload"
 # Settings of W&B. Listing the installed packages would take 0.2 s per run.
 BASE_SETTINGS = {"x_save_requirements": False, "console": "off", "silent": True}
@@ -107,6 +107,16 @@ class Mirror:
         if final["status"] != UNFINISHED:
             shutil.move(working_folder(self.folder) / "wandb", self.folder / "wandb")
             working_folder(self.folder).rmdir()
+
+
+def send_to_sweep(finished: Record) -> None:
+    """Give a sweep's point the history of a run that was trained before. The record keeps its own W&B run."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
+        (folder := Path(scratch, finished.run_id)).mkdir()
+        mirror = Mirror(finished.run, folder, ())
+        if len(finished.history):
+            mirror.send(finished.history.to_dict("records"))
+        mirror.close(0, {"status": finished.summary["status"], **finished.summary["metrics"]})
 
 
 def log_rows(wandb_run: Any, rows: Iterable[Mapping[str, Any]]) -> None:
@@ -303,15 +313,12 @@ def is_reachable() -> bool:
     for input if there is no key.
     """
     url = wandb.setup(wandb.Settings(silent=True)).settings.base_url  # silent: does not prompt on a terminal
+    if not has_key():
+        return _warn_offline(f"there is no key for W&B at {url}")
     try:
-        with suppress(urllib.error.HTTPError):  # an HTTP error is an answer, too
-            urllib.request.urlopen(url, timeout=10).close()
-    except (OSError, ValueError) as error:
-        return _warn_offline(f"W&B at {url} cannot be reached ({error})")
-    try:
-        wandb.Api()
+        wandb.Api(timeout=SECONDS_TO_ANSWER)  # which verifies the key
     except Exception as error:
-        return _warn_offline(f"there is no key for W&B at {url} ({format_one_line(error)})")
+        return _warn_offline(f"W&B at {url} cannot be reached with this key ({format_one_line(error)})")
     return True
 
 

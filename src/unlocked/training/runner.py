@@ -8,6 +8,7 @@ import dataclasses
 import functools
 import itertools
 import math
+import os
 import pkgutil
 import sys
 import time
@@ -31,7 +32,7 @@ from unlocked.store import checkpoints, images, integrity, provenance, record
 from unlocked.store.integrity import folder_of
 from unlocked.store.locks import try_lock
 from unlocked.store.migrations import resolve_record_folder
-from unlocked.tracking.logger import choose_mode, share_wandb
+from unlocked.tracking.logger import choose_mode, send_to_sweep, share_wandb
 from unlocked.training import allocator, loop
 from unlocked.training.pause import has_passed
 from unlocked.training.plugin_state import PluginState, rewind
@@ -209,6 +210,10 @@ def train_here(
 
     All devices and data sets are checked before the first training. Only one data set is in memory at a time.
     """
+    if "WANDB_SWEEP_ID" in os.environ:
+        for run in runs:
+            if integrity.is_valid(folder := folder_of(results, run), run):
+                send_to_sweep(dataclasses.replace(record.load(folder), run=run))
     waiting = list({run.id: run for run in runs if not integrity.is_valid(folder_of(results, run), run)}.values())
     for run in waiting:
         run.check()  # against the images found on this machine

@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 lazy import huggingface_hub
@@ -12,6 +12,7 @@ lazy from tqdm import tqdm
 
 from unlocked._utils.atomic import write_atomically
 from unlocked._utils.console import say
+from unlocked.errors import DataError
 from unlocked.vision.data import disk_cache, images, layouts
 from unlocked.vision.data.registry import DATASETS, Part, Read
 
@@ -59,18 +60,30 @@ REPOSITORIES = {
 }
 
 
+def _fetch_checked(name: str, verify: bool, **options: Any) -> tuple[list[Path], list[Part]]:
+    """Return a data set's files in the hub's cache, and their images. Raises `DataError` if they are damaged."""
+    repository = REPOSITORIES[name]
+    fetch = partial(huggingface_hub.hf_hub_download, repository.name, repo_type="dataset", revision=repository.revision)
+    options["tqdm_class"] = tqdm  # the library's own bar would show only on a terminal, not through the workflow's pipe
+    files = [Path(fetch(f"{repository.folder}/{part}-00000-of-00001.parquet", **options)) for part in PARTS]
+    tables = [layouts.read_table([path]) for path in files]
+    parts = [(images.decode(table, DATASETS[name].channels), table.classes) for table in tables]
+    if verify and repository.summarise(parts) != repository.original:
+        raise DataError(f"the pixels or labels in {files[0].parent} are not the original's")
+    return files, parts
+
+
 def download_copy(name: str, root: Path, verify: bool) -> Read:
     """Download a data set into the hub's cache, check it, and only then copy it to where `images.find` looks."""
     about = DATASETS[name]
     repository = REPOSITORIES[name]
     say(f"downloading {about.title} from the Hugging Face hub, {repository.name}")
-    fetch = partial(huggingface_hub.hf_hub_download, repository.name, repo_type="dataset", revision=repository.revision)
-    # The library's own bar would show only on a terminal, and not through the workflow's pipe.
-    files = [Path(fetch(f"{repository.folder}/{part}-00000-of-00001.parquet", tqdm_class=tqdm)) for part in PARTS]
-    tables = [layouts.read_table([path]) for path in files]
-    parts = [(images.decode(table, about.channels), table.classes) for table in tables]
-    if verify and repository.summarise(parts) != repository.original:
-        raise ValueError(f"the pixels or labels in {files[0].parent} are not the original's")
+    try:
+        files, parts = _fetch_checked(name, verify)
+    except huggingface_hub.errors.HfHubHTTPError:  # an expired login is refused, although the data set needs none
+        files, parts = _fetch_checked(name, verify, token=False)
+    except DataError:
+        files, parts = _fetch_checked(name, verify, token=False, force_download=True)
     folder = root / name / f"hub-{repository.revision[:8]}"
     for part, path, (pixels, _) in zip(PARTS, files, parts, strict=True):
         copy = write_atomically(folder / path.name, partial(shutil.copyfile, path))
