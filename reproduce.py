@@ -126,7 +126,7 @@ def _unsupported_gpu():
             continue
         problems = [_explain_gpu(*line.split(", ")[:3]) for line in lines if ", " in line]
         if problems and all(problems):
-            return f"{problems[0]}: use a torch that is built for it, see docs/install.md"
+            return f"{problems[0]}: see docs/install.md for what works with it"
         break
     return None
 
@@ -197,10 +197,16 @@ def make_environment(tests=True, needs_gpu=False):
         return
     if not os.access(ROOT, os.W_OK):
         fail(f"{ROOT} cannot be written, where .venv would be made: copy it, or install it as docs/install.md says")
+    if not STAMP.is_file() and any(VENV.glob("*")):
+        fail(f"{VENV} was not made by this script, which would replace it: move it away, or call its own `unlocked`")
     if line := _unsupported_gpu():
         (fail if needs_gpu else print)(line)
     print("making .venv from requirements.lock (a few minutes, about 6 GB on Linux)", flush=True)
-    _create_venv()
+    try:
+        _create_venv()
+    finally:
+        if VENV.is_dir():
+            STAMP.write_text("unfinished")  # so that the next call may replace it
     _unpack_in_parallel(tests)
     (pins := VENV / "requirements.txt").write_text("\n".join(_list_pins(tests)))
     pip("--no-compile", "-r", str(pins))  # saves two minutes; Python compiles modules when it imports them

@@ -13,7 +13,7 @@ from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 
 DRIVERS = {"11": 450, "12": 525, "13": 580}  # oldest NVIDIA driver for each major version of CUDA
-OTHER_TORCH = "install a torch built for it (docs/install.md)"
+OTHER_TORCH = "see docs/install.md for what works with it"
 
 
 def parse_index(device: str) -> int:
