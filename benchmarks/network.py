@@ -32,7 +32,7 @@ import torch
 from hosts import LOOKS, Data, Job
 
 from unlocked.gossip import simulate, topology
-from unlocked.items import output, style
+from unlocked.items import style
 from unlocked.store.provenance import describe_process
 from unlocked.vision.data import load
 
@@ -346,8 +346,6 @@ def draw(found: dict[str, dict[str, list[Row]]], path: Path) -> None:
     style.set_panel_titles(axes.flat[: len(found)], [*found])
     style.legend_below(figure, *axes[0, 0].get_legend_handles_labels(), columns=len(METHODS))
     figure.savefig(path, dpi=200, bbox_inches="tight")
-    if path.suffix == ".png":
-        output.reduce_colours(path)
 
 
 # Speed and failures, on random data

@@ -5,6 +5,7 @@ so that `--help` is fast, and so that `reproduce.py` can import this module befo
 """
 
 import argparse
+import atexit
 import json
 import os
 import subprocess
@@ -13,6 +14,7 @@ import time
 import traceback
 import warnings
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
@@ -463,11 +465,19 @@ def run_command(action: Callable[[argparse.Namespace], int | None], parsed: argp
         return code
 
 
+def _find_written_folder(parsed: argparse.Namespace) -> Path:
+    """Return where a command writes. Only `item`, `docs` and the packing or gallery of a scale write to `--figures`."""
+    action = getattr(parsed, "action", None)
+    draws = action in (item, docs) or (action is runs and not parsed.restore) or getattr(parsed, "gallery", False)
+    names = ("out", "figures" if draws else "results", "root")
+    return Path(next(filter(None, (getattr(parsed, name, None) for name in names)), Path.cwd()))
+
+
 def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str]:
     """Return the exit code and the message for an error. The traceback of an unexpected error is printed first."""
     if isinstance(error, Interrupted):
         return 128 + error.number, f"{error}; a checkpoint is kept and the next call continues"
-    place = next(filter(None, (getattr(parsed, name, None) for name in ("out", "figures"))), Path.cwd())
+    place = _find_written_folder(parsed)  # a failed write does not say which file it was for
     if hint := paths.install_hint(error):
         return 2, hint
     if explained := error if isinstance(error, EXPLAINED_ERRORS) else to_storage_error(error, place):
@@ -478,9 +488,19 @@ def format_error(error: Exception, parsed: argparse.Namespace) -> tuple[int, str
     return 1, format_with_type(error)
 
 
+def _skip_leak_report(codes: list[int]) -> None:
+    """End the process before Python unloads Triton, which torch imports and which would list its "leaked" objects."""
+    if codes and "triton" in sys.modules:
+        with suppress(OSError):
+            sys.stdout.flush()
+        os._exit(codes[0])
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
+    codes: list[int] = []
     if arguments is None:  # called as a program
+        atexit.register(_skip_leak_report, codes)
         os.environ["MPLBACKEND"] = "agg"  # a notebook passes on its own, which this environment may lack
         warnings.filterwarnings("ignore", "`torch.jit.script`", FutureWarning)  # of torch's own forward mode
     parsed = parser().parse_args(arguments)
@@ -491,4 +511,5 @@ def main(arguments: Sequence[str] | None = None) -> int:
             allocator.keep_freed_memory()
     if parsed.action in (train, doctor) and parsed.figures != OPTIONS["--figures"]["default"]:
         say(f"--figures has no effect on {parsed.command}")
-    return run_command(parsed.action, parsed)
+    codes.append(run_command(parsed.action, parsed))
+    return codes[0]

@@ -6,6 +6,7 @@ import re
 import shlex
 import shutil
 from dataclasses import replace
+from pathlib import Path
 
 import pandas as pd
 import pytest
@@ -308,7 +309,7 @@ def test_wandb_reports_and_views_of_every_scale(scale, results, pretend):
     pretend(*runs_of(read_plan(scale), f"{MISSING} seed=0").values())
     sources = Sources(read_plan(scale), results, results.parent / "paper_figures")
     if read_plan(scale).scale.head.shipped:
-        sources = replace(sources, figures=FIGURES)
+        sources = replace(sources, figures=Path("paper_figures").absolute())  # only the shipped ones, see conftest.py
     _, forward = reports.write(sources)
     assert f"item:{TABLE}" in forward.read_text()
     views = [*reports.list_views(sources)]

@@ -14,7 +14,7 @@ from typing import Any
 import pandas as pd
 from matplotlib import figure
 from matplotlib.transforms import Bbox
-from PIL import Image, PngImagePlugin
+from PIL import Image
 
 from unlocked._utils.atomic import write_atomically
 from unlocked.items import latex, style
@@ -121,22 +121,8 @@ def lay_out(canvas: Canvas) -> Bbox:
 def draw_picture(
     canvas: Canvas, kind: str, metadata: Mapping[str, str | None], path: Path, box: Bbox | str = "tight"
 ) -> None:
-    """Write a figure to one file. PNG files get 256 colours, which looks the same and takes a third of the space."""
+    """Write a figure to one file."""
     canvas.savefig(path, format=kind, metadata=metadata, bbox_inches=box, dpi=DOTS)
-    if kind == "png":
-        reduce_colours(path)
-
-
-def reduce_colours(png: Path) -> None:
-    """Reduce a PNG file to 256 colours. Its text metadata and its size on paper stay the same."""
-    with Image.open(png) as image:
-        about = PngImagePlugin.PngInfo()
-        for key, text in image.info.items():
-            if isinstance(text, str):
-                about.add_itxt(str(key), text)
-        # The median cut would change rare colours, such as that of a line in the legend.
-        few = image.convert("RGB").quantize(256, Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE)
-        few.save(png, "PNG", optimize=True, dpi=image.info["dpi"], pnginfo=about)
 
 
 def _write_texts(item: Table, stem: Path, context: Context) -> dict[str, Any]:

@@ -144,8 +144,8 @@ class Progress:
         for line in _read_log(job)[-1:]:
             if line.startswith("unlocked: "):
                 return line.removeprefix("unlocked: ")
-        if shutil.disk_usage(integrity.closest_existing(self.setup.results)).free < 2**20:
-            return f"{self.setup.results.absolute()} has no space left: free some, and the next call goes on"
+        if line := self.setup.explain_full_disk():
+            return line
         advice = "; if memory ran out, use fewer --cores" if job in self.runs else ""
         return f"a job of the rule {job.rule.name} failed, see above{advice}"
 
