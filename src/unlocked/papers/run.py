@@ -107,7 +107,6 @@ class StepRuntime(NetworkRuntime):
         None,
         f"compile the whole step, and on a GPU replay it as a CUDA graph; null: on a GPU, from {FEWEST_COMPILED} "
         "gradients on",
-        later=True,
     )
 
 

@@ -5,8 +5,8 @@ import signal
 from collections.abc import Callable, Iterable
 from typing import Any
 
-import numpy as np
-import torch
+lazy import numpy as np
+lazy import torch
 
 from unlocked.errors import DataError
 

@@ -186,7 +186,8 @@ class StreamedSplit(_Batches):
 
     @contextmanager
     def prefetching(self, requests: Iterable[Request]) -> Iterator[None]:
-        _ = functional.resize, Image.preinit()  # else every process would import them, which takes seconds
+        _ = functional.resize  # imported here, or every process would take seconds to import it
+        Image.preinit()
         is_augmented = self.augmentation != "none"
         jobs = ((torch.as_tensor(indices).tolist(), seed if is_augmented else None) for indices, seed in requests)
         self._prefetchers.append(prefetcher := Prefetcher(self._decode, jobs, self.threads))
@@ -197,7 +198,7 @@ class StreamedSplit(_Batches):
 
     def _pixels(self, indices: Tensor, seeds: Sequence[int] | None) -> Tensor:
         groups = indices.view(len(seeds) if seeds else 1, -1).tolist()
-        parts = [self._fetch(group, seed) for group, seed in zip(groups, seeds or [None], strict=True)]
+        parts = [self._fetch(group, seeds[number] if seeds else None) for number, group in enumerate(groups)]
         return torch.cat(parts).permute(0, 3, 1, 2).contiguous()
 
     def _fetch(self, indices: list[int], seed: int | None) -> Tensor:
