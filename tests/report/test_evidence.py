@@ -103,9 +103,19 @@ def test_a_further_packed_run_gets_a_row_and_a_curve(tmp_path):
     assert {78.5, 49.6} <= {*published["percent"]}
 
 
+def test_a_run_in_bfloat16_stands_beside_the_one_in_float32_and_is_named(tmp_path):
+    plan = plan_scale("paper", precision="bfloat16")
+    cell = next(cell for cell in plan.item("forward_gradient_table_8").cells if cell.value == "49.6")
+    fake_record(plan.possible_runs[cell.possible[0]], tmp_path / "results", ["test_accuracy"])
+    evidence = gather_evidence(list_scales(Sources(plan_scale("paper"), tmp_path / "results", tmp_path / "figures")))
+    first, second = (line for line in render_passage("accuracies", evidence=evidence).splitlines() if "*49.6" in line)
+    assert "|49.4|met|" in first
+    assert second.endswith("|50.0 in bfloat16|met|0|0|0.5 min, CPU|")
+
+
 def test_an_unfinished_run_is_shown_with_its_restarts_and_not_judged(training):
     record = training.record
-    legs = [{"steps": [step, step + 39], "from_small_state": step > 390} for step in (0, 390, 585, 7800)]
+    legs = [{"steps": [at, at + 39], "from_small_state": at > 390, "device": None} for at in (0, 390, 585, 7800)]
     summary = record.summary | {
         "status": "unfinished",
         "counts": {"gradients": 40 * 390 + 200},

@@ -42,6 +42,18 @@ class Training:
         return str(self.record.summary["provenance"]["data"].get("copies") or "")
 
     @property
+    def precision(self) -> str:
+        """The run's precision; empty for float32, which the papers have."""
+        return str(self.record.run.identity().get("runtime.precision", ""))
+
+    @property
+    def cost(self) -> str:
+        """How long it has trained and on what, e.g. `3.9 min, H200`. That includes compiling, but not loading data."""
+        minutes = self.record.summary["durations"]["wall_seconds"] / 60
+        duration = f"{minutes:.1f} min" if minutes < 100 else f"{minutes / 60:.0f} h"
+        return f"{duration}, {self.record.device.replace('cpu', 'CPU').replace('NVIDIA ', '')}"
+
+    @property
     def verdict(self) -> str:
         if self.record.unfinished:
             return UNFINISHED
@@ -88,9 +100,15 @@ def _is_early(name: str, sources: Sources) -> bool:
     return entry.state == UNFINISHED and entry.gradients < FEWEST_EPOCHS * count_gradients(run) / run["optim.epochs"]
 
 
-def list_trainings(sources: Sources) -> list[Training]:
-    """Return the runs of the scale `paper` that have come beyond their first epochs, in the order of the tables."""
+def _list_of_one_precision(sources: Sources) -> list[Training]:
     places = _find_cells(sources)
     names = [name for name in places if not _is_early(name, sources)]
     records = {record.run_id: record for record in (*sources.load_unfinished(names), *sources.load_records(names))}
     return [Training(*places[name], records[name]) for name in names if name in records]
+
+
+def list_trainings(*precisions: Sources) -> list[Training]:
+    """Return the runs of the scale `paper` that have come beyond their first epochs, in the order of the tables."""
+    items = [*precisions[0].plan.items]
+    trainings = [training for sources in precisions for training in _list_of_one_precision(sources)]
+    return sorted(trainings, key=lambda one: (items.index(one.item.name), one.item.cells.index(one.cell)))

@@ -116,6 +116,7 @@ class EvidenceTable:
     scales: list[Sources]  # the nearest to the papers' first
     findings: dict[str, list[Finding]]  # by claim; the first gives the verdict
     trainings: list[Training]  # of published accuracies, at the paper's own setting
+    other_precisions: Sequence[Sources] = ()  # of that setting, if they have runs; they judge no claim
 
     def select_claims(self, paper: str, published: bool = True) -> list[list[Finding]]:
         """Return the findings on each of a paper's own claims, the main ones first; or on the others about it."""
@@ -195,7 +196,16 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     for candidates in findings.values():
         candidates.sort(key=lambda finding: not finding.is_complete)
     judged = {name: candidates for name, candidates in findings.items() if candidates}
-    return EvidenceTable(scales, judged, list_trainings(unchanged["paper"]))
+    others = _list_other_precisions(unchanged["paper"])
+    return EvidenceTable(scales, judged, list_trainings(unchanged["paper"], *others), others)
+
+
+def _list_other_precisions(sources: Sources) -> list[Sources]:
+    """Return the same scale in float32 or bfloat16, whichever `sources` is not, if there are such runs."""
+    runtime = sources.plan.runtime
+    others = [name for name in ("float32", "bfloat16") if name != runtime.get("precision", "float32")]
+    plans = (plan_scale(sources.plan.scale.name, **{**runtime, "precision": name}) for name in others)
+    return [other for plan in plans if (other := Sources(plan, sources.results, sources.figures)).catalogue.known]
 
 
 def _judge_setup(setup: Setup, sources: Sources) -> Iterator[Finding]:
@@ -238,6 +248,7 @@ def describe_size(names: Sequence[str], sources: Sources, seeds: int = 0) -> str
     words.append(join_words(f"{count:g}" for count in epochs) + " epochs")
     if seeds:
         words.append(plural(seeds, "seed"))
+    words += sorted({run.identity().get("runtime.precision", "") for run in runs} - {""})
     reads = {run.get("gradient_read") for run in runs if run.get("method") == "acid"}
     if reads and "stored" not in reads:
         words.append("gradients not read as the authors do")

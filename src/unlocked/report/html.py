@@ -138,7 +138,7 @@ def render(sources: Sources) -> str:
         item.name: {
             "item": item,
             "versions": _list_versions(item.name, scales, asked_for),
-            "published": _list_published(item.name, scales),
+            "published": _list_published(item.name, [scales[0], *evidence.other_precisions, *scales[1:]]),
             "claims": evidence.list_claims_in(item.name),
         }
         for paper in PAPERS
