@@ -17,7 +17,7 @@ from unlocked.vision import auxiliary, blocks
 
 GOLDEN = json.loads((Path(__file__).parents[1] / "golden" / "forward_gradient.json").read_text())
 SPACES = [("weight", False), ("weight", True), ("activity", False), ("activity", True)]
-OF_METHOD = ("mode", "normalise", "tangents", "distribution", "span")
+OF_METHOD = ("step", "per_block", "mode", "normalise", "tangents", "distribution", "span")
 CLOSE = {"atol": 1e-9, "rtol": 1e-9}
 
 

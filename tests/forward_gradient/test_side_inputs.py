@@ -77,3 +77,14 @@ def test_a_models_own_arguments_reach_all_its_blocks(kind):
 def test_side_inputs_that_cannot_work_are_refused(side, named):
     with pytest.raises(SettingError, match=named):
         encoder(Method("global", "local")).backward(PADDING.long(), LABELS, **side)
+
+
+def test_a_mask_that_only_the_auxiliary_nets_take_is_refused_if_blocks_attend():
+    layers = [nn.TransformerEncoderLayer(8, 2, 8, batch_first=True) for _ in range(2)]
+    auxiliaries = heads.linear([(5, 8)] * 2, classes=3)
+    batch = torch.randn(4, 5, 8), torch.arange(4) % 3
+    mask = torch.arange(5).expand(4, 5) < 3
+    with pytest.raises(SettingError, match="src_key_padding_mask"):
+        ForwardGradient(layers, auxiliaries, Method("global", "local")).backward(*batch, attention_mask=mask)
+    without_attention = ForwardGradient([nn.Linear(8, 8), nn.Linear(8, 8)], auxiliaries, Method("global", "local"))
+    assert without_attention.backward(*batch, attention_mask=mask).isfinite().all()

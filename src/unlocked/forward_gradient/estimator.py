@@ -29,14 +29,17 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
-from unlocked.forward_gradient import forward_mode, guesses, measures, passes, repeated_passes, spaces, span
+from unlocked.forward_gradient import forward_mode, guesses, measures, passes, spaces, span
 from unlocked.forward_gradient.checkpoints import never_reentrant
+from unlocked.forward_gradient.finite_differences import check_step, compute_difference
 from unlocked.forward_gradient.guesses import Draw
+from unlocked.forward_gradient.losses import zero_if_empty
 from unlocked.forward_gradient.measures import Measured, Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
-from unlocked.forward_gradient.projection import coefficient
+from unlocked.forward_gradient.projection import EPSILON, coefficient
 from unlocked.forward_gradient.relay import Relay
+from unlocked.forward_gradient.repeated_passes import forward_mode_context
 from unlocked.forward_gradient.spaces import Vector
 from unlocked.registry import check_shape, is_users
 
@@ -199,7 +202,9 @@ class _Estimation:
         method = self.method
         self.space = spaces.select_space(method)
         self._check_nets()
-        if self.relay.is_last and isinstance(self.auxiliaries[-1], passes.Absent):
+        has_no_classifier = self.relay.is_last and isinstance(self.auxiliaries[-1], passes.Absent)
+        is_whole = has_no_classifier and self.relay.offset + len(self.blocks) == 1
+        if has_no_classifier:
             # The exact gradient goes to a further block, which has no parameters.
             self.blocks = [*self.blocks, nn.Identity()]
             self.auxiliaries = [*self.auxiliaries, nn.Identity()]
@@ -220,7 +225,10 @@ class _Estimation:
         )
         # noise in the weights needs no backward pass through a block
         is_noise = method.of_guess.source == "noise" and method.space == "weight"
-        self.is_forward_only = is_noise and method.mode == "forward_mode"
+        self.is_forward_only = is_noise and method.mode != "projection"
+        # As in MeZO, the two moved passes of a whole net give its loss, too.
+        is_mezo = is_whole and is_noise and method.per_block and method.mode == "finite_differences"
+        self.is_only_moved = is_mezo and not self._needs_unmoved_pass()
         self.head_passes: dict[int, HeadPass] = {}
         self.probe_passes: dict[int, HeadPass] = {}
         self.gradients: Tensors = {}
@@ -228,6 +236,12 @@ class _Estimation:
         self.true_gradients: Tensors = {}  # only if the estimate is measured
         self.measured: Measured = {}
         self.postponed: list[BlockPass] = []  # blocks that still need their estimates
+
+    def _needs_unmoved_pass(self) -> bool:
+        learns_loss = isinstance(self.loss, nn.Module) and passes.get_trainable(self.loss)
+        reads_outputs = learns_loss or self.probes or self.method.of_guess.takes_block
+        net = self.blocks[0]
+        return bool(reads_outputs) or passes.uses_batch_statistics(net) or not passes.get_trainable(net)
 
     def _check_nets(self) -> None:
         method = self.method
@@ -246,8 +260,10 @@ class _Estimation:
     def check(self) -> tuple[str, ...]:
         """Raise `SettingError` for what cannot work, before any computation. Returns the notes of the `Estimate`."""
         method = self.method
-        if method.mode == "forward_mode" and self.measure:
-            raise SettingError("measure", True, "needs mode projection: forward_mode never forms the target")
+        if method.mode != "projection" and self.measure:
+            raise SettingError("measure", True, f"needs mode projection: {method.mode} never forms the target")
+        if method.mode == "finite_differences":
+            check_step(method, self.blocks)
         method.check_precision(self.precision)
         if torch.is_inference_mode_enabled():
             raise SettingError("inference_mode", True, "drops gradients and tangents; leave it for `estimate`")
@@ -256,13 +272,12 @@ class _Estimation:
         return tuple(f"per-sample gradients by torch.func: {name}" for name in names)
 
     def enter_mode(self) -> AbstractContextManager[None]:
-        """Return the context that forward mode needs, or one that does nothing in the mode `projection`."""
-        if self.method.mode != "forward_mode":
+        """Return the context that repeated passes need, or one that does nothing in the mode `projection`."""
+        if self.method.mode == "projection":
             return nullcontext()
-        is_global = self.method.of_target.loss == "net"
-        return repeated_passes.forward_mode_context(self.blocks, self.auxiliaries, self.inputs, rehearse=is_global)
+        return forward_mode_context(self.blocks, self.auxiliaries, self.inputs, self.labels, self.method)
 
-    def run(self, notes: tuple[str, ...]) -> Estimate:
+    def _run_blocks(self) -> None:
         features = self.inputs
         chain = []
         global_gradient = None
@@ -281,6 +296,13 @@ class _Estimation:
             global_gradient = self._process_block(chain.pop(), global_gradient)
         while self.postponed:
             self._estimate_block(self.postponed.pop())
+
+    def run(self, notes: tuple[str, ...]) -> Estimate:
+        if self.is_only_moved:  # a parameter stands in for the outputs, whose type the noise takes
+            parameter, *_ = passes.get_trainable(self.blocks[0]).values()
+            self._estimate_block(BlockPass(0, self.blocks[0], self.inputs, parameter, []))
+        else:
+            self._run_blocks()
         self.relay.complete(self.inputs, self.labels, self.gradients, self.coefficients)
         losses, correct = _stack_losses(self.head_passes)
         probe_results = _stack_losses(self.probe_passes) if self.probe_passes else ()
@@ -315,7 +337,7 @@ class _Estimation:
         if not (method.trains_blocks or is_last):
             return None
         is_exact = is_last or self.is_exact
-        if method.mode == "forward_mode" and not is_exact:
+        if method.mode != "projection" and not is_exact:
             self._estimate_block(block_pass)
             return None
         if self.is_chained:
@@ -508,14 +530,42 @@ class _Estimation:
         return coefficient(*products)
 
     def _differentiate_along(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
-        """Return <T, G> by forward mode."""
+        """Return <T, G> by forward mode or finite differences."""
+        if self.is_only_moved:
+            return self._differentiate_whole_net(block_pass, guesses)
         end = {"head": block_pass.index, "next": block_pass.index + 1, "net": self.last}[
             str(self.method.of_target.loss)
         ]
         if end == len(self.blocks):  # the loss is in a later stage
             return self.relay.defer(block_pass, self.space.perturb(block_pass, guesses))
         tail = [*self.blocks[block_pass.index + 1 : end + 1], self.auxiliaries[end]]
-        return forward_mode.directional_derivatives(block_pass, tail, self.labels, self.space, guesses, loss=self.loss)
+        step = self._choose_step(block_pass, guesses) if self.method.mode == "finite_differences" else None
+        return forward_mode.directional_derivatives(
+            block_pass, tail, self.labels, self.space, guesses, loss=self.loss, step=step
+        )
+
+    def _choose_step(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
+        """Return the multiple of the guesses that finite differences move. Unlike noise, gradients have any size."""
+        if self.method.of_guess.source == "noise" and not self.method.span:
+            return block_pass.outputs.new_full(block_pass.outputs.shape[: self.space.per_sample], self.method.step)
+        square = functools.reduce(operator.add, (self.space.inner(guess, [guess])[0] for guess in guesses.values()))
+        return self.method.step * (square + EPSILON).rsqrt()
+
+    def _differentiate_whole_net(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
+        perturbation = self.space.perturb(block_pass, guesses)
+        heads = []
+
+        def compute_loss(moved: Tensors) -> Tensor:
+            with passes.without_activations():
+                logits = perturbation.outputs(moved)
+            block_pass.outputs = logits.mean().to(block_pass.outputs)  # its graph tells which parameters were used
+            batch = logits, self.labels, self.loss
+            heads.append(passes.run_head(passes.Absent(), *batch, gradient=False, train=False, update=False))
+            return zero_if_empty(heads[-1].loss, block_pass.outputs.detach())
+
+        change = compute_difference(compute_loss, block_pass.parameters, self.method.step, perturbation.along)
+        self.head_passes[self.last] = replace(heads[0], loss=(heads[0].loss + heads[1].loss) / 2)
+        return change / self.method.step
 
     def _make_prefix(self, part: str, block_pass: BlockPass) -> str:
         return f"{part}.{self.relay.offset + block_pass.index}"

@@ -16,8 +16,9 @@ from torch.func import jvp
 from torch.nn import functional
 
 from unlocked.errors import SettingError
+from unlocked.forward_gradient.finite_differences import compute_difference
 from unlocked.forward_gradient.jvp_rules import JvpRules
-from unlocked.forward_gradient.losses import IGNORED
+from unlocked.forward_gradient.losses import IGNORED, zero_if_empty
 from unlocked.forward_gradient.passes import (
     BlockPass,
     Loss,
@@ -43,10 +44,8 @@ def compute_jvp(function: Callable[[Any], Tensor], at: Any, along: Any) -> Tenso
     return slope
 
 
-def compute_sample_losses(loss: Loss, logits: Tensor, labels: Any) -> Tensor:
-    """Return every sample's share of the loss, (N,), or the loss itself, (), if it is not one of `MEAN_LOSSES`."""
-    if loss not in MEAN_LOSSES:
-        return loss(logits, labels)
+def compute_sample_losses(loss: Callable[..., Tensor], logits: Tensor, labels: Any) -> Tensor:
+    """Return every sample's share of one of `MEAN_LOSSES`, (N,)."""
     unreduced: Tensor = loss(logits, labels, reduction="none")
     has_classes = loss is functional.cross_entropy and not labels.is_floating_point()
     count = (labels != IGNORED).sum().clamp_min(1) if has_classes else unreduced.numel()
@@ -61,6 +60,7 @@ def directional_derivatives(
     guesses: Mapping[str, Vector],
     *,
     loss: Loss = functional.cross_entropy,
+    step: Tensor | None = None,
 ) -> Tensor:
     """Return <T, G> as the derivative of the loss along the guesses G: (N,) in a per-sample space, else ().
 
@@ -72,14 +72,14 @@ def directional_derivatives(
         space: The space of the guesses.
         guesses: The guesses for one or more tensors of the space, keyed by name.
         loss: A function of (logits, labels) that returns the mean over the batch.
+        step: Take finite differences, at this multiple of the guesses. It has the shape of the result.
 
     Raises:
         SettingError: If forward mode cannot differentiate one of the modules.
     """
     modules = [block_pass.block, *tail]
-    _refuse_backward_hooks(modules)
-    compares_samples = isinstance(tail[-1], Predsim)
-    is_separable = loss in MEAN_LOSSES and not compares_samples and not any(map(uses_batch_statistics, modules))
+    has_shares = loss in MEAN_LOSSES and not isinstance(tail[-1], Predsim)
+    one_by_one = space.per_sample and (not has_shares or any(map(uses_batch_statistics, modules)))
     with torch.no_grad(), frozen_statistics(*modules):
         perturbation = space.perturb(block_pass, guesses)
 
@@ -87,15 +87,23 @@ def directional_derivatives(
             features = perturbation.outputs(moved)
             for module in tail[:-1]:
                 features = run_module(module, features)
-            if compares_samples:
-                return compute_auxiliary_loss(tail[-1], features, labels, loss)[0]
+            if not has_shares:
+                return zero_if_empty(*compute_auxiliary_loss(tail[-1], features, labels, loss))
             features, converted = cast_for(tail[-1], features, labels)
             return compute_sample_losses(loss, tail[-1](features), converted)
 
-        differentiate = partial(compute_jvp, compute_losses, perturbation.at)
-        if space.per_sample and not is_separable:
-            return vmap(lambda row: differentiate(row).sum(), chunk_size=CHUNK)(torch.diag(perturbation.along))
-        return differentiate(perturbation.along) if space.per_sample else differentiate(perturbation.along).sum()
+        if step is None:
+            _refuse_backward_hooks(modules)
+            differentiate = partial(compute_jvp, compute_losses, perturbation.at)
+        else:
+            differentiate = partial(compute_difference, compute_losses, perturbation.at, step)
+        if not one_by_one:
+            change = differentiate(perturbation.along) if space.per_sample else differentiate(perturbation.along).sum()
+        elif step is None:
+            change = vmap(lambda row: differentiate(row).sum(), chunk_size=CHUNK)(torch.diag(perturbation.along))
+        else:
+            change = torch.stack([differentiate(row).sum() for row in torch.diag(perturbation.along)])
+        return change if step is None else change / step
 
 
 def _refuse_backward_hooks(modules: Sequence[nn.Module]) -> None:

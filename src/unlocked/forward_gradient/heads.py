@@ -10,6 +10,7 @@ from torch.nn.parameter import is_lazy
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import side_inputs
+from unlocked.forward_gradient.hugging_face import EarlyExit, Layers
 from unlocked.forward_gradient.passes import compute_block_inputs
 from unlocked.vision import auxiliary
 from unlocked.vision.models import build_dense
@@ -132,12 +133,29 @@ def per_token(shapes: Sequence[Shape], classes: int) -> list[nn.Module]:
 
     Args:
         shapes: The shapes (tokens, features) of the blocks' outputs, from `shapes`.
-        classes: The number of classes, or of words for a language model.
+        classes: The number of classes. For the words of a language model, take `language_model`.
 
     Returns:
         One auxiliary net per shape.
     """
     return [nn.Sequential(nn.LayerNorm(shape[-1]), nn.Linear(shape[-1], classes)) for shape in shapes]
+
+
+def language_model(blocks: Sequence[nn.Module]) -> list[nn.Module]:
+    """Create auxiliary nets that apply a language model's own head to every block's output. They train nothing.
+
+    Their softmax is over the words that occur in the batch, which saves most of the projection on the vocabulary.
+    So their losses are lower than the model's own would be.
+
+    Args:
+        blocks: The K blocks that `split` has made of a model of Hugging Face.
+
+    Returns:
+        K - 1 auxiliary nets.
+    """
+    if others := [block for block in blocks if not isinstance(block, Layers)]:
+        raise SettingError("blocks", type(others[0]).__name__, "must be those of split(model), for Hugging Face")
+    return [EarlyExit(block) for block in blocks][:-1]
 
 
 def cnn(shapes: Sequence[Shape], classes: int, hidden: int = 32) -> list[nn.Module]:

@@ -6,19 +6,20 @@ layer. The price is that every part embeds the batch again.
 """
 
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.nn.functional import linear
 from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
-from unlocked.forward_gradient.passes import frozen_statistics, pick_logits, uncompiled
+from unlocked.forward_gradient.passes import find_leaves, frozen_statistics, get_trainable, pick_logits, uncompiled
 
 
 def cut(model: nn.Module, at: Sequence[int | str] | None) -> list[nn.Module]:
@@ -31,14 +32,36 @@ def cut(model: nn.Module, at: Sequence[int | str] | None) -> list[nn.Module]:
     if not cuts or any(a >= b for a, b in itertools.pairwise([0, *cuts, count + 1])):
         right = f"must be in order, from layer 1 of {stack.name} to their end, {count}: block 0 also has the embedding"
         raise SettingError("at", list(at), right)
-    before = [name for name, is_before in stack.neighbours.items() if is_before and name != at[-1]]
-    after = [name for name in stack.neighbours if name not in before]
     ranges = [range(*bounds) for bounds in itertools.pairwise([0, *cuts, count])]
-    other_modules = {0: before, len(cuts): after}
+    holders = {name: [0 if is_before and name != at[-1] else len(cuts)] for name, is_before in stack.neighbours.items()}
+    holders |= _find_readers(stack, ranges)
     return [
-        Layers(stack, index, layer_range, other_modules.get(index, ()), index == len(cuts))
+        Layers(stack, index, layer_range, [name for name in holders if index in holders[name]], index == len(cuts))
         for index, layer_range in enumerate(ranges)
     ]
+
+
+def _find_readers(stack: Stack, ranges: Sequence[range]) -> dict[str, list[int]]:
+    """Return which parts use each trainable module outside the layers, if the model runs on a few tokens alone."""
+    trained = {name: {*get_trainable(stack.model.get_submodule(name)).values()} for name in stack.neighbours}
+    untied = {
+        name: trained[name].difference(*(trained[other] for other in trained if other != name)) for name in trained
+    }
+    if not (parameters := set().union(*untied.values())):
+        return {}
+    features = torch.arange(3, 7, device=parameters.pop().device).unsqueeze(0)
+    leaves = []
+    try:
+        with torch.enable_grad(), TorchGenerators([features.device]).forked(), frozen_statistics(stack.model):
+            for index, layer_range in enumerate(ranges):
+                features = Layers(stack, index, layer_range, (), index == len(ranges) - 1)(features.detach())
+                leaves.append({*find_leaves(features)})
+    except Exception:  # it takes images, or needs further inputs; what cannot be cut is refused at the first batch
+        return {}
+    finally:
+        stack.handed.clear()
+    readers = {name: [index for index, used in enumerate(leaves) if used & untied[name]] for name in untied}
+    return {name: indices for name, indices in readers.items() if indices}
 
 
 def _find_layers(model: nn.Module, at: Sequence[int | str]) -> str:
@@ -78,7 +101,7 @@ class _CutReached(Exception):
 
 
 class Layers(ModelPart):
-    """A part that runs a range of layers. The first part also holds the modules before them, the last those after."""
+    """A part that runs a range of layers. It also holds the model's other modules that it uses."""
 
     shared: Stack
 
@@ -157,8 +180,14 @@ class Layers(ModelPart):
             self.shared.model.get_submodule(name) for name, is_before in self.shared.neighbours.items() if is_before
         ]
         with _intercepting(self.shared.layers, call_layer), frozen_statistics(*earlier if self.index else ()):
-            with suppress(_CutReached):
-                reached.append(self.shared.model(batch, **side))
+            try:
+                with suppress(_CutReached):
+                    reached.append(self.shared.model(batch, **side))
+            except LookupError as error:
+                if not self.index:
+                    raise
+                needs = "it needs more of the earlier layers than their output, such as shared keys or router logits"
+                raise self._refuse(f"{needs} ({error!r})") from error
             if next(call_counter) != self.layer_range.stop:
                 raise self._refuse("it must call each layer once and in order, without layerdrop")
         return reached.pop()
@@ -167,8 +196,37 @@ class Layers(ModelPart):
         return SettingError("model", type(self.shared.model).__name__, f"cannot be cut at {self.shared.name}: {reason}")
 
 
+class EarlyExit(Layers):
+    """What a language model does after its layers, applied to the outputs of `block`. It scores the batch's words."""
+
+    def __init__(self, block: Layers) -> None:
+        count = len(block.shared.layers)
+        super().__init__(block.shared, block.index + 1, range(count, count), (), is_last=True)
+        self.words: Tensor | slice = slice(None)
+        if not hasattr(self._find_projection(), "weight"):
+            right = "has no projection on words (get_output_embeddings): take heads.per_token or heads.linear"
+            raise SettingError("model", type(self.shared.model).__name__, right)
+
+    def _find_projection(self) -> Any:
+        models = (module for module in self.shared.model.modules() if hasattr(module, "get_output_embeddings"))
+        return next((model.get_output_embeddings() for model in models), None)
+
+    def choose_words(self, labels: Tensor) -> Tensor:
+        """Choose the words that the next call scores, and return the labels as positions among them."""
+        tokens = self.shared.handed[self.index][0]
+        self.words = torch.cat([tokens.flatten(), labels[labels >= 0]]).unique()
+        return torch.searchsorted(self.words, labels.contiguous()).where(labels >= 0, labels)
+
+    def _run(self, inputs: Tensor, side: dict[str, Any]) -> Any:
+        projection = self._find_projection()
+        weights = [tensor[self.words] for tensor in (projection.weight, projection.bias) if tensor is not None]
+        self.words = slice(None)
+        with _intercepting([projection], lambda _, __, features: linear(features, *weights)):
+            return super()._run(inputs, side)
+
+
 @contextmanager
-def _intercepting(layers: nn.ModuleList, function: Callable[..., Any]) -> Iterator[None]:
+def _intercepting(layers: Iterable[nn.Module], function: Callable[..., Any]) -> Iterator[None]:
     """Call `function(index, call, ...)` in place of each layer and its hooks, as `Module.compile` does."""
     with ExitStack() as stack:
         for index, layer in enumerate(layers):

@@ -97,6 +97,7 @@ def unfused_rnn(original: Callable[..., Any], *arguments: Any, **named: Any) -> 
 
 REPLACEMENTS: dict[Callable[..., Any], Callable[..., Any]] = {
     functional.batch_norm: batch_norm,
+    Tensor.requires_grad_: lambda tensor, *_, **__: tensor,  # by Hugging Face, for checkpoints; no graph is kept here
     **{original: functools.partial(convolution, original) for original in (torch.conv1d, torch.conv2d, torch.conv3d)},
     **{original: functools.partial(dropout, original) for original in (functional.dropout, functional.alpha_dropout)},
     **{

@@ -7,7 +7,7 @@ from unlocked.forward_gradient import guesses, targets
 from unlocked.settings import Rule, Settings, setting
 
 SPACES = ("weight", "activity")
-MODES = ("projection", "forward_mode")
+MODES = ("projection", "forward_mode", "finite_differences")
 CUTOFFS = ("rounding", "released")
 PRECISIONS = ("float32", "bfloat16", "bfloat16_backward")  # as the parameters, autocast, or only in backward passes
 
@@ -18,10 +18,10 @@ class Method(Settings):
 
     `Method("global", "global")` is backpropagation, and `Method("local", "local")` is local learning.
 
-    In forward mode, later blocks run several times for one estimate:
+    In forward mode and with finite differences, later blocks run several times for one estimate:
 
     - Dropout uses the same mask in all of these passes, and the same as `mode="projection"` with the same seed.
-    - Attention and recurrent layers use torch's plain kernels, the only ones with forward derivatives.
+    - In forward mode, attention and recurrent layers use torch's plain kernels, the only ones with such derivatives.
     - One coefficient per sample takes one Jacobian-vector product per sample if samples depend on each other (BatchNorm
       in training mode, predsim) or if the loss is not a mean from `torch.nn.functional`. `RReLU` is refused in this
       case.
@@ -35,7 +35,8 @@ class Method(Settings):
         averaged: Use one coefficient per tensor instead of one per sample. By default True only for `weight`.
         per_block: Use one coefficient for all tensors of a block. Only in the weights, with averaged coefficients.
         mode: How <T, G> is computed: `projection` backpropagates the target, `forward_mode` uses Jacobian-vector
-            products.
+            products, and `finite_differences` two plain forward passes in place of each.
+        step: How far finite differences move to either side: this multiple of a random guess, this length along others.
         normalise: Divide by the squared norm of the guess. None: as the guess specifies, i.e. not for noise.
         tangents: The number of random guesses to average over.
         distribution: The distribution of random guesses: `gaussian` or `rademacher`.
@@ -59,9 +60,10 @@ class Method(Settings):
     )
     mode: str = setting(
         "projection",
-        "how the product of target and guess is computed: backpropagation of the target or Jacobian-vector products",
+        "the product of target and guess: by backpropagation, Jacobian-vector products or two forward passes",
         names=MODES,
     )
+    step: float = setting(1e-3, "how far finite differences move to either side", above=0)
     normalise: bool | None = setting(
         None, "whether to divide by the guess's squared norm; null: as the guess specifies"
     )
@@ -81,12 +83,13 @@ class Method(Settings):
         right = "needs space = weight and averaged = true: else a block has one tensor, or a coefficient per sample"
         self.refuse_unless(not self.per_block or (self.space == "weight" and self.is_averaged), "per_block", right)
         self.refuse_idle("span_cutoff", self.span, "span = true")
+        self.refuse_idle("step", self.mode == "finite_differences", "mode = finite_differences")
         if self.span:
             self.refuse_unless(self.of_guess.projected, "span", f"is a projection, which {self.guess} does without")
             self.refuse_unless(self.space == "activity", "span", "needs space = activity, where samples have guesses")
             self.refuse_unless(not self.averaged, "span", "needs averaged = false: every sample has its coefficients")
             self.refuse_unless(self.normalise is not False, "span", "is an orthogonal projection: leave out normalise")
-        if self.mode == "forward_mode":
+        if self.mode != "projection":
             right = f"never forms the {self.target} target, so it cannot be the guess"
             self.refuse_unless(source != "target", "mode", right)
             self.refuse_unless(source != "error", "mode", "makes its guesses before there is an error; take projection")
@@ -95,8 +98,8 @@ class Method(Settings):
 
     def check_precision(self, precision: str) -> None:
         """Raise `SettingError` if the method does not support this precision."""
-        if choose("precision", precision, PRECISIONS) != "float32" and self.mode == "forward_mode":
-            raise SettingError("precision", precision, "must be float32 with forward_mode, which is to be exact")
+        if choose("precision", precision, PRECISIONS) != "float32" and self.mode != "projection":
+            raise SettingError("precision", precision, f"must be float32 with {self.mode}, which is to be exact")
 
     @property
     def of_guess(self) -> guesses.Guess:

@@ -15,13 +15,13 @@ from torch.nn.functional import cross_entropy
 
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError
-from unlocked.forward_gradient import guesses, side_inputs
+from unlocked.forward_gradient import guesses, side_inputs, trainer
 from unlocked.forward_gradient.accumulate import attach_gradients, count_ddp_wrappers, is_in_ddp, without_hooks
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
 from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.measures import Measures
 from unlocked.forward_gradient.method import Method
-from unlocked.forward_gradient.passes import Loss, fill_absent, get_trainable, run_module, uncompiled
+from unlocked.forward_gradient.passes import Loss, fill_absent, get_trainable, is_hugging_face, run_module, uncompiled
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
 
@@ -35,7 +35,7 @@ class ForwardGradient(nn.Module):
 
     `net(images, labels).backward()` can be used like `loss.backward()` in any other training: it adds to `.grad`, and
     works with DistributedDataParallel, gradient scalers and trainers. Under autocast to bfloat16 the blocks run in
-    bfloat16, except in forward mode.
+    bfloat16, in the mode `projection`.
 
     Further keyword arguments of a call are side inputs, such as masks. Each goes to the blocks and auxiliary nets whose
     `forward` has a parameter of its name, also inside an `nn.Sequential`, and to the model that `split` has cut.
@@ -112,6 +112,8 @@ class ForwardGradient(nn.Module):
         self.probes = probe_list or None
         if method.of_guess.takes_block:
             self.guess_states = GuessStates(len(blocks))
+        if is_hugging_face(self.blocks[0]):
+            trainer.adapt(self)
 
     def _pad_with_classifier(self, auxiliaries: Sequence[nn.Module]) -> list[nn.Module]:
         """Return the auxiliary nets, with a placeholder at the end if the classifier is in another process."""
@@ -161,6 +163,7 @@ class ForwardGradient(nn.Module):
         inputs, side = side_inputs.separate_inputs(self.blocks[0], inputs, side)
         if side:
             side_inputs.check_names(side, self._list_side_names())
+            side_inputs.check_masks(side, self.blocks)
         return inputs, side
 
     def _list_side_names(self) -> set[str]:
@@ -215,7 +218,7 @@ class ForwardGradient(nn.Module):
             metrics are explained in `measures`.
 
         Raises:
-            SettingError: If the method uses forward mode, or if the estimate cannot be computed.
+            SettingError: If the mode is not `projection`, or if the estimate cannot be computed.
         """
         inputs, side = self._check_batch(inputs, side)
         buffers = [(buffer, buffer.clone()) for buffer in self.buffers()]

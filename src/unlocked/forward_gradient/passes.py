@@ -134,7 +134,7 @@ def forward_block(
         chained: Make gradients available at the block's inputs too, except for the first block, whose inputs are the
             data.
         record_calls: Record the calls of all layers that own parameters.
-        keep_activations: If false, the graph only tells which parameters were used, and allows no backward pass.
+        keep_activations: If false, run `without_activations`.
         update: Let BatchNorm update its running statistics, once.
         precision: `bfloat16` runs the block under autocast; the outputs are converted back to the type of the inputs.
             `bfloat16_backward` only affects `BlockPass.backpropagate`.
@@ -146,7 +146,7 @@ def forward_block(
         if not update:
             stack.enter_context(frozen_statistics(block))
         if not keep_activations:
-            stack.enter_context(saved_tensors_hooks(lambda _: None, lambda nothing: nothing))
+            stack.enter_context(without_activations())
         calls = stack.enter_context(_record_calls(block, len(inputs))) if record_calls else []
         stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast))
         outputs = run_module(block, copy_if_modified(block, inputs))
@@ -154,6 +154,11 @@ def forward_block(
     if is_autocast:
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
     return BlockPass(index, block, inputs, outputs, calls, precision)
+
+
+def without_activations() -> saved_tensors_hooks:
+    """Return a context whose graphs only tell which parameters were used, and allow no backward pass."""
+    return saved_tensors_hooks(lambda _: None, lambda nothing: nothing)
 
 
 def run_module(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor:
@@ -175,6 +180,11 @@ def is_hugging_face(module: nn.Module) -> bool:
     return any(hasattr(inner, "main_input_name") for inner in module.modules())
 
 
+def is_early_exit(module: nn.Module) -> bool:
+    """Return whether a module is a `hugging_face.EarlyExit`, which reads the net's parameters and trains none."""
+    return hasattr(module, "choose_words")
+
+
 def pick_logits(outputs: Any) -> Any:
     """Return the logits among the outputs of a model of Hugging Face, and other outputs as they are."""
     return outputs.logits if isinstance(outputs, dict) and hasattr(outputs, "logits") else outputs
@@ -185,7 +195,7 @@ def check_no_foreign_leaves(kind: str, module: nn.Module, inputs: Tensor, output
 
     These would get no gradient. A module that has passed is not checked again.
     """
-    if outputs.grad_fn is None or module in CHECKED:
+    if outputs.grad_fn is None or module in CHECKED or is_early_exit(module):
         return
     leaves = [*find_leaves(outputs)]
     if is_hugging_face(module):
@@ -212,6 +222,8 @@ def find_leaves(outputs: Tensor) -> Iterator[Tensor]:
 
 def copy_if_modified(module: nn.Module, inputs: Tensor) -> Tensor:
     """Return a copy of the inputs if the module might change them in place, since other modules read them too."""
+    if isinstance(module, Absent):
+        return inputs
     while type(module) is nn.Sequential and len(module):
         module = next(iter(module))
     return inputs if type(module) in NOT_IN_PLACE else inputs.clone()
@@ -304,8 +316,10 @@ def compute_auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, l
 def cast_for(auxiliary: nn.Module, outputs: Tensor, labels: Any) -> tuple[Tensor, Any]:
     """Convert a block's outputs, and labels of the same type, to the type of an auxiliary net's parameters.
 
-    So auxiliary nets in float32, as `heads` makes them, fit a net in any other type.
+    So auxiliary nets in float32, as `heads` makes them, fit a net in any other type. Early exits renumber the labels.
     """
+    if is_early_exit(auxiliary):
+        return outputs, auxiliary.choose_words(labels)
     if not outputs.is_floating_point() or any(p.dtype == outputs.dtype for p in auxiliary.parameters()):
         return outputs, labels
     if not (dtypes := [p.dtype for p in auxiliary.parameters() if p.is_floating_point()]):

@@ -1,7 +1,7 @@
 """Makes modules compute the same in every forward pass, since forward mode runs them several times per estimate."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 import torch
@@ -12,36 +12,35 @@ from torch.nn.modules.dropout import _DropoutNd
 
 from unlocked._utils.generators import TorchGenerators
 from unlocked.errors import SettingError, format_one_line
+from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import cast_for, copy_if_modified, frozen_statistics, run_module
 
 
 @contextmanager
 def forward_mode_context(
-    blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inputs: Tensor, *, rehearse: bool
+    blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inputs: Tensor, labels: Any, method: Method
 ) -> Iterator[None]:
-    """Make a net differentiable in forward mode inside this context.
+    """Make a net differentiable by forward passes on this batch, inside this context.
 
-    Dropout uses the same mask in every pass, and attention uses the only kernel that has forward-mode derivatives.
-
-    Args:
-        blocks: The blocks of the net.
-        auxiliaries: Its auxiliary nets.
-        inputs: The batch, (N, ...).
-        rehearse: First run all modules once in the order of the mode `projection`, so that both modes draw the same
-            dropout masks from the same seed.
+    Dropout uses the same mask in every pass. For the net's loss, all modules first run once in the order of the mode
+    `projection`, so that all modes draw the same masks from the same seed. In forward mode, attention uses the only
+    kernel that has forward-mode derivatives.
 
     Raises:
         SettingError: If torch cannot differentiate the net in forward mode.
     """
+    is_jvp = method.mode == "forward_mode"
+    rehearse = method.of_target.loss == "net"
     had_fastpath = mha.get_fastpath_enabled()
     mha.set_fastpath_enabled(False)
     try:
-        with sdpa_kernel(SDPBackend.MATH), replay_random_draws([*blocks, *auxiliaries], inputs.device):
+        kernels = sdpa_kernel(SDPBackend.MATH) if is_jvp else nullcontext()
+        with kernels, replay_random_draws([*blocks, *auxiliaries], inputs.device):
             if rehearse and any(map(_has_random_layers, [*[*blocks][1:], *auxiliaries])):  # block 0 runs first anyway
-                _rehearse(blocks, auxiliaries, inputs)
+                _rehearse(blocks, auxiliaries, inputs, labels)
             yield
     except RuntimeError as error:  # includes NotImplementedError
-        if any(words in str(error) for words in ("forward AD", "vmap", "functorch", "transform")):
+        if is_jvp and any(words in str(error) for words in ("forward AD", "vmap", "functorch", "transform")):
             right = f"cannot follow this net ({format_one_line(error)[:150]}); take mode = projection"
             raise SettingError("mode", "forward_mode", right) from error
         raise
@@ -85,11 +84,11 @@ def _has_random_layers(module: nn.Module) -> bool:
     )
 
 
-def _rehearse(blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inputs: Tensor) -> None:
+def _rehearse(blocks: Sequence[nn.Module], auxiliaries: Sequence[nn.Module], inputs: Tensor, labels: Any) -> None:
     with torch.no_grad(), frozen_statistics(*blocks, *auxiliaries):
         outputs = []
         for block in blocks:
             inputs = run_module(block, copy_if_modified(block, inputs))
             outputs.append(inputs)
         for auxiliary, features in reversed([*zip(auxiliaries, outputs, strict=True)]):
-            auxiliary(copy_if_modified(auxiliary, cast_for(auxiliary, features, None)[0]))
+            auxiliary(copy_if_modified(auxiliary, cast_for(auxiliary, features, labels)[0]))

@@ -54,6 +54,19 @@ def check_names(side: Side, accepted: Collection[str]) -> None:
             raise SettingError("side input", name, right)
 
 
+def check_masks(side: Side, blocks: nn.Module) -> None:
+    """Raise `SettingError` for a padding mask that does not reach the blocks' attention."""
+    if not (masks := side.keys() & {"attention_mask", "src_key_padding_mask"}):
+        return
+    taken = list_names([blocks])
+    if ANY in taken or any(name in masks or "pad" in name for name in taken & side.keys()):
+        return
+    own = [block for block in blocks.children() if not (isinstance(block, ModelPart) and block.index)]
+    if any(isinstance(layer, nn.MultiheadAttention) for block in own for layer in block.modules()):
+        right = "does not reach the blocks, which would attend to the padding: they take"
+        raise SettingError("side input", min(masks), f"{right} {', '.join(sorted(taken)) or 'none'}")
+
+
 @contextmanager
 def passing_side_inputs(side: Side, modules: Iterable[nn.Module | None]) -> Iterator[None]:
     """Add the side inputs to every call of these modules inside this context."""

@@ -14,6 +14,7 @@ from unlocked.errors import SettingError, format_with_type
 from unlocked.forward_gradient import division, side_inputs
 from unlocked.forward_gradient.forward_mode import compute_jvp
 from unlocked.forward_gradient.guesses import Draw
+from unlocked.forward_gradient.losses import zero_if_empty
 from unlocked.forward_gradient.messages import Messages
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.module import ForwardGradient
@@ -293,11 +294,9 @@ class _StageRelay(Relay):
         """Run features through the blocks from the `first` on. The last stage returns the loss."""
         for block in self._stage.blocks[first:]:
             features = run_module(block, copy_if_modified(block, features))
-        return (
-            compute_auxiliary_loss(self._stage.auxiliaries[-1], features, labels, self._stage.loss)[0]
-            if self.is_last
-            else features
-        )
+        if not self.is_last:
+            return features
+        return zero_if_empty(*compute_auxiliary_loss(self._stage.auxiliaries[-1], features, labels, self._stage.loss))
 
     def complete(self, inputs: Tensor, labels: Any, gradients: Tensors, coefficients: Tensors) -> None:
         if not _needs_tangents(self._stage.method):

@@ -254,7 +254,7 @@ class Trained(ForwardRun):
         parts = {
             "its plugins": self.list_plugins(),
             "the span": method.span,
-            "forward mode": method.mode == "forward_mode",
+            method.mode.replace("_", " "): method.mode != "projection",
             "its coefficients per sample in the weights": method.space == "weight" and not method.is_averaged,
             "its several tangents": method.tangents > 1,
         }
@@ -351,7 +351,7 @@ class Projected(Trained):
     )
     mode: str = setting(
         "projection",
-        "how the product of target and guess is computed: backpropagation of the target or Jacobian-vector products",
+        "the product of target and guess: by backpropagation, Jacobian-vector products or two forward passes",
         names=MODES,
     )
     span: bool = setting(
@@ -410,7 +410,7 @@ class Projected(Trained):
         )
         factor *= LOCAL_TARGET_COST if self.target == "local" else 1.0
         factor *= SPAN_COST if self.span else 1.0
-        if self.mode == "forward_mode":
+        if self.mode != "projection":
             samples = 1 if self.averaged else self.optim.batch_size
             samples *= self.optim.batch_size if self.span else 1  # for every principal direction
             tensors = TENSORS_PER_BLOCK if self.space == "weight" and not self.per_block else 1
