@@ -84,10 +84,12 @@ def test_round_trip(written: Path, run: Run) -> None:
 
 
 def test_a_new_record_replaces_the_old(written: Path, run: Run, results: Path) -> None:
-    (written / "leftover").write_text("old")
+    (written / "notes.txt").write_text("mine")
+    (written / integrity.WEIGHTS).write_text("old")
     write(run, results, peak_memory_mb=7.0)
     assert record.load(written).summary["peak_memory_mb"] == 7.0
-    assert not (written / "leftover").exists()
+    assert (written / "notes.txt").read_text() == "mine"
+    assert not (written / integrity.WEIGHTS).exists()
     assert [p.name for p in written.parent.iterdir()] == [written.name]
 
 
@@ -100,7 +102,7 @@ def test_a_kill_while_a_record_is_replaced(written: Path, run: Run, old: str) ->
     """
     shutil.copytree(written, record.partial_folder(written))
     (record.partial_folder(written) / "checkpoint-0.pt").write_text("")
-    (written / "leftover").write_text("old")
+    (written / integrity.WEIGHTS).write_text("old")
     if old == "gone":
         shutil.rmtree(written)
     if old == "half removed":

@@ -11,10 +11,10 @@ BOTH = ("healthy", "ill")
 
 
 def fill(folder, parts, pixels=NOISE, classes=BOTH):
-    for place in (folder / part / name for part in parts for name in classes):
+    for index, place in enumerate(folder / part / name for part in parts for name in classes):
         place.mkdir(parents=True)
         for number in range(10):
-            Image.fromarray(pixels).save(place / f"{number}.png")
+            Image.fromarray(np.roll(pixels, (index, number), (0, 1))).save(place / f"{number}.png")
 
 
 @pytest.mark.parametrize(

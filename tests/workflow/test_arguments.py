@@ -81,13 +81,18 @@ def test_a_python_without_packages_gets_as_far_as_the_installation(line):
 
 
 def test_an_old_environment_makes_its_successor(tmp_path):
-    """`.venv/bin/python reproduce.py` can replace the environment it runs in, as it must when the lock file changes."""
+    """`.venv/bin/python reproduce.py` can replace the environment it runs in, but only one that it has made."""
     shutil.copy(ROOT / "reproduce.py", tmp_path)
     (tmp_path / "requirements.lock").touch()
     (tmp_path / "pyproject.toml").touch()
     venv.create(tmp_path / ".venv", with_pip=False)
     python = tmp_path / ".venv" / "bin" / "python"
-    done = subprocess.run([python, tmp_path / "reproduce.py", "test"], capture_output=True, text=True, timeout=300)
+    (mine := tmp_path / ".venv" / "mine.txt").touch()
+    command = [python, tmp_path / "reproduce.py", "test"]
+    assert subprocess.run(command, capture_output=True, timeout=300).returncode
+    assert mine.exists()
+    (tmp_path / ".venv" / "made-from").write_text("of an earlier lock file")
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     assert "-e .' failed" in done.stderr  # there is no package here
     assert python.exists()
     assert (python.parent / "pip").exists()

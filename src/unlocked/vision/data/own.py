@@ -117,7 +117,7 @@ class OwnImages(images.EncodedImages):
             notes.append(f"{files} left out")
         if not all(len(labels) for _, labels in parts):
             right = "add some, or arrange them as train/<class>/ and test/<class>/"
-            raise DataError(f"{self.source}: has too few readable images for a training set and a test set: {right}")
+            raise DataError(f"{self.source}: has too few distinct, readable images to train and to test on: {right}")
         return (parts[0], parts[1], self.source, ", ".join(filter(None, notes))), digests[0]
 
     def _name_image(self, name: str, row: int) -> str:
