@@ -6,6 +6,7 @@ import re
 import subprocess
 import sys
 from collections import OrderedDict
+from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -282,18 +283,27 @@ def test_heads_average_a_signal_over_its_length() -> None:
     assert of_tokens(torch.ones(4, 9, 6)).shape == (4, 5)
 
 
-def test_the_snippets_of_the_page_run() -> None:
+@pytest.mark.parametrize("downloads", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_the_snippets_of_the_page_run(downloads: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The code of the documentation runs in order. Its last net, which masks padding, also works in forward mode."""
     page = (ROOT / "docs" / "forward_gradient.md").read_text()
     snippets = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     names = {}
-    assert len(snippets) == 8
+    assert len(snippets) == 9
+    monkeypatch.chdir(tmp_path)
     with mock.patch.dict(guesses.GUESSES), mock.patch.dict(targets.TARGETS):
         for snippet in snippets:
-            exec(snippet, names)
+            if downloads or "from_pretrained" not in snippet:
+                exec(snippet, names)
             if "guesses.register" in snippet:
                 own = ForwardGradient(names["blocks"], names["auxiliaries"], names["method"])
                 assert own.backward(names["images"], names["labels"]).isfinite().all()
+    if downloads:
+        gpt, tokens = names["gpt"].eval(), torch.tensor([names["tokens"]])
+        with gpt.disable_adapter():
+            before = gpt(tokens, labels=tokens).loss
+        assert gpt(tokens, labels=tokens).loss < 0.8 * before
+        assert (tmp_path / "adapter" / "adapter_model.safetensors").is_file()
     net = names["net"]
     assert all(parameter.grad is not None for parameter in net.parameters())
     net.method = Method("global", "local", averaged=True, mode="forward_mode")

@@ -33,7 +33,6 @@ from unlocked.forward_gradient import forward_mode, guesses, measures, passes, s
 from unlocked.forward_gradient.checkpoints import never_reentrant
 from unlocked.forward_gradient.finite_differences import check_step, compute_difference
 from unlocked.forward_gradient.guesses import Draw
-from unlocked.forward_gradient.losses import zero_if_empty
 from unlocked.forward_gradient.measures import Measured, Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
@@ -561,7 +560,7 @@ class _Estimation:
             block_pass.outputs = logits.mean().to(block_pass.outputs)  # its graph tells which parameters were used
             batch = logits, self.labels, self.loss
             heads.append(passes.run_head(passes.Absent(), *batch, gradient=False, train=False, update=False))
-            return zero_if_empty(heads[-1].loss, block_pass.outputs.detach())
+            return passes.zero_if_empty(heads[-1].loss, block_pass.outputs.detach())
 
         change = compute_difference(compute_loss, block_pass.parameters, self.method.step, perturbation.along)
         self.head_passes[self.last] = replace(heads[0], loss=(heads[0].loss + heads[1].loss) / 2)

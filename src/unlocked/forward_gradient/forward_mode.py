@@ -18,7 +18,7 @@ from torch.nn import functional
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.finite_differences import compute_difference
 from unlocked.forward_gradient.jvp_rules import JvpRules
-from unlocked.forward_gradient.losses import IGNORED, zero_if_empty
+from unlocked.forward_gradient.losses import IGNORED
 from unlocked.forward_gradient.passes import (
     BlockPass,
     Loss,
@@ -27,6 +27,7 @@ from unlocked.forward_gradient.passes import (
     frozen_statistics,
     run_module,
     uses_batch_statistics,
+    zero_if_empty,
 )
 from unlocked.forward_gradient.spaces import Space, Vector
 from unlocked.vision.predsim import Predsim

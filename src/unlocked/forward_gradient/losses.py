@@ -19,8 +19,3 @@ def token_cross_entropy(logits: Tensor, labels: Tensor) -> Tensor:
 def next_token_cross_entropy(logits: Tensor, labels: Tensor) -> Tensor:
     """Return the mean cross-entropy of the tokens' `logits` for the next tokens' `labels`: causal language models."""
     return token_cross_entropy(logits, pad(labels[:, 1:], (0, 1), value=IGNORED))
-
-
-def zero_if_empty(losses: Tensor, logits: Tensor) -> Tensor:
-    """Return 0 for a mean over no labels. torch makes it NaN, and its gradient 0 only in a backward pass."""
-    return losses.masked_fill(losses.isnan() & logits.amax().isfinite(), 0)

@@ -313,6 +313,11 @@ def compute_auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, l
     return auxiliary.loss(outputs, logits, labels, mean) if isinstance(auxiliary, Predsim) else mean, logits
 
 
+def zero_if_empty(losses: Tensor, logits: Tensor) -> Tensor:
+    """Return 0 for a mean over no labels. torch makes it NaN, and its gradient 0 only in a backward pass."""
+    return losses.masked_fill(losses.isnan() & logits.amax().isfinite(), 0)
+
+
 def cast_for(auxiliary: nn.Module, outputs: Tensor, labels: Any) -> tuple[Tensor, Any]:
     """Convert a block's outputs, and labels of the same type, to the type of an auxiliary net's parameters.
 

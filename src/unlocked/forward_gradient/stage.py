@@ -14,7 +14,6 @@ from unlocked.errors import SettingError, format_with_type
 from unlocked.forward_gradient import division, side_inputs
 from unlocked.forward_gradient.forward_mode import compute_jvp
 from unlocked.forward_gradient.guesses import Draw
-from unlocked.forward_gradient.losses import zero_if_empty
 from unlocked.forward_gradient.messages import Messages
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.module import ForwardGradient
@@ -27,6 +26,7 @@ from unlocked.forward_gradient.passes import (
     copy_if_modified,
     frozen_statistics,
     run_module,
+    zero_if_empty,
 )
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
