@@ -89,19 +89,12 @@ def test_without_a_working_compiler_the_step_runs_as_it_is(tiny_run, monkeypatch
     assert "C compiler" in line
 
 
-def test_only_long_runs_on_a_gpu_are_compiled_by_default():
-    assert not tiny(runtime__device="cuda").wants_compiling
-    assert tiny(runtime__device="cuda", optim__epochs=1000).wants_compiling
-    assert not tiny(optim__epochs=1000).wants_compiling
-    assert not tiny(runtime__device="cuda", optim__epochs=1000, runtime__compile=False).wants_compiling
-
-
-def test_every_published_accuracy_but_those_of_the_span_is_compiled_on_a_gpu():
+def test_every_published_accuracy_but_those_of_the_span_can_be_compiled():
     plan = Plan("paper", runtime={"device": "cuda"})
     cells = [cell for item in plan.items.values() for cell in item.cells if cell.metric == "accuracy"]
     runs = [plan.possible_runs[cell.possible[0]] for cell in cells]
     assert len(runs) > 500
-    assert all(run.wants_compiling and bool(run.find_uncompilable()) == bool(run.get("span")) for run in runs)
+    assert all(bool(run.find_uncompilable()) == bool(run.get("span")) for run in runs)
 
 
 def test_batched_levels_are_not_compiled(tiny_run):

@@ -32,7 +32,6 @@ THROUGHPUT = {"cpu": 2.0e10, "cuda": 1.5e13}
 MOST = 1_000_000_000  # upper bound of integer settings without a narrower range
 OVERHEAD = {"cpu": 4.0e-4, "cuda": 4.0e-3}
 DECODING = 6.0e-3  # seconds in which one core decodes and crops a JPEG of ImageNet's usual size, 500 × 375 (measured)
-FEWEST_COMPILED = 5000  # gradients from which compiling saves more time on a GPU than it takes
 PROCESS_MB = 600  # memory of a process that has imported torch
 
 
@@ -103,11 +102,7 @@ class StepRuntime(NetworkRuntime):
     """Runtime settings of trainings in one process."""
 
     _: KW_ONLY
-    compile: bool | None = setting(
-        None,
-        f"compile the whole step, and on a GPU replay it as a CUDA graph; null: on a GPU, from {FEWEST_COMPILED} "
-        "gradients on",
-    )
+    compile: bool = setting(False, "compile the whole step, and on a GPU replay it as a CUDA graph (not run on a GPU)")
 
 
 @dataclass(frozen=True)
@@ -271,7 +266,7 @@ class Run(Settings):
     def decoding_seconds(self, images: float) -> float:
         """Estimate the time in which the run's threads decode so many images; 0 if its data are kept in memory.
 
-        A training waits for every batch, also on a GPU, so this adds to the time of its gradients.
+        It is added to the time of the gradients. On a GPU that is an upper bound, as batches are decoded ahead.
         """
         streamed = self.data_set is not None and not self.data_set.description.in_memory
         return images * DECODING / self.runtime.threads if streamed else 0.0
@@ -295,14 +290,6 @@ class Run(Settings):
     def processes(self) -> int:
         """Number of processes in which the run computes."""
         return 1
-
-    @property
-    def wants_compiling(self) -> bool:
-        """Whether `runtime.compile` asks for a compiled step. See also `find_uncompilable`."""
-        asked = self.get("runtime.compile", False)
-        return (
-            self.device != "cpu" and getattr(self, "total_gradients", 0) >= FEWEST_COMPILED if asked is None else asked
-        )
 
     def find_uncompilable(self) -> str:
         """Return the part of the run's step that cannot be compiled, in words; empty if there is none."""
@@ -366,10 +353,11 @@ class Run(Settings):
 
 def choose_compiling(run: Run) -> bool:
     """Return whether a run's step is compiled. If it should be and cannot, say so."""
-    if run.wants_compiling and (part := run.find_uncompilable()):
+    is_asked = bool(run.get("runtime.compile"))
+    if is_asked and (part := run.find_uncompilable()):
         say(f"{run.id} is not compiled, because of {part}")
         return False
-    return run.wants_compiling
+    return is_asked
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,6 @@ from unlocked.planning.selection import Selected
 from unlocked.settings import flatten
 
 CHECK = {"cells": "forward_gradient_figure_4 auxiliary=cnn seed=0", "until": 0.5, "again": True}  # default settings
-CHECK |= {"compile": False}  # half an epoch is over before a step is compiled
 FAST = "bfloat16_backward"  # gives the verdicts of float32 on three seeds of the default check
 
 
