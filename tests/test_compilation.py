@@ -8,7 +8,7 @@ from torch._inductor.exc import InductorError
 
 from comparison import assert_survives_stops
 from compiled_cases import ACID, FORWARD, NAMES, assert_measures_alike, assert_steps_alike, build, make_run
-from papers.forward_gradient.runs import advance, fresh, parameters, tiny
+from papers.forward_gradient.runs import advance, fresh, parameters
 from unlocked import compilation
 from unlocked.errors import SettingError
 from unlocked.planning.plan import Plan
