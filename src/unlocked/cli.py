@@ -40,6 +40,7 @@ lazy from unlocked.items.copies import note_copies
 lazy from unlocked.items.output import write_text
 lazy from unlocked.papers import PAPERS
 lazy from unlocked.papers.run import Run
+lazy from unlocked.planning import export
 lazy from unlocked.planning.config import read_runtime, run_from_file, scale_names
 lazy from unlocked.planning.plan import Plan, get_plan
 lazy from unlocked.plugins import explain_error
@@ -87,6 +88,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--items": {**MANY, "metavar": "NAME", "help": "figures and tables that need these runs (default: as in the plan)"},
     "--json": {**FLAG, "help": "print JSON"},
     "--paper": {"metavar": "KEY", "help": "list only this paper's figures, tables and runs"},
+    "--sheet": {"type": Path, "metavar": "FOLDER", "help": "write the scale there as a sample sheet, SCALE.csv"},
     "--runs": {**MANY, "metavar": "ID", "help": "ids of runs in the plan, instead of config files"},
     "--study": {"type": Path, "metavar": "FILE", "help": "the study whose plan has the --runs"},
     "--against": {"type": Path, "metavar": "FILE", "help": "compare the results with those in this table of runs"},
@@ -140,6 +142,10 @@ def write_output(path: Path | None, text: str) -> None:
 def plan(arguments: argparse.Namespace) -> None:
     """List all figures, tables and runs with their expected costs."""
     plan = read_plan(arguments)
+    if arguments.sheet:
+        export.write_sheet(export.list_rows(plan), path := arguments.sheet / f"{plan.scale.name}.csv")
+        print(path)
+        return
     described = plan.describe(arguments.paper and choose("--paper", arguments.paper, PAPERS))
     if arguments.json:
         print(json.dumps(described, indent=1))
@@ -383,7 +389,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
     },
     "plan": {
         doctor: "--results --figures --root --json",
-        plan: f"{PLANNED} --paper --json",
+        plan: f"{PLANNED} --paper --json --sheet",
         settings: "--write",
         costs: f"{RECORDED} --json",
     },
