@@ -5,7 +5,7 @@ or figure (`acid_figure_5`), `report`, `wandb_report` and `snakemake_report`.
 `check` trains half an epoch at the paper's setting and compares it with the published curves (docs/check.md).
 Your own comparison of methods: `--config study=ours.yaml` (docs/studies.md).
 Only some runs: `--config cells="acid_table_4 workers=64"` (docs/cells.md); pausing: `hours=8` or `until=0.5` (epochs).
-Settings: `--config scale=reduced device=cuda wandb=online set="seeds=[0] acid.workers=[4,16]"`, see docs/settings.md.
+Settings: `--config scale=photographs device=cuda wandb=online set="seeds=[0]"`, see docs/settings.md.
 Another workflow can import this one as a `module`, with these settings as its `config`. Its folders are then set by
 `results` and `figures`, not by `prefix`.
 """

@@ -7,9 +7,9 @@
     python3 reproduce.py report            show all of them on one page, results/quick/report.html
     python3 reproduce.py all --help        list all that can be built
     python3 reproduce.py -n                show what would be done
-    python3 reproduce.py --config scale=reduced device=cuda     change settings, see docs/settings.md
+    python3 reproduce.py --config scale=paper device=cuda       change settings, see docs/settings.md
     python3 reproduce.py test              run the core tests; -m "not long" runs all but the longest
-    python3 reproduce.py doctor            run any command of .venv/bin/unlocked, e.g. report --scale reduced
+    python3 reproduce.py doctor            run any command of .venv/bin/unlocked, e.g. report --scale photographs
 
 Other arguments are passed on to Snakemake (`.venv/bin/snakemake --help` lists them) or to pytest. All cores are used
 unless you add `--cores N`. The environment is created at the first call, and again if requirements.lock or

@@ -15,11 +15,9 @@ CARRIED = (
     "configs/**/*",
     "docs/*",
     "paper_figures/SHA256SUMS",
-    "paper_figures/reduced/**/*",
     "paper_figures/photographs/**/*",
     "paper_figures/partial/**/*",
     "profiles/**/*",
-    "paper_figures/retrained/*",
     "workflow/**/*",
 )
 

@@ -16,9 +16,11 @@ from pathlib import Path
 import torch
 from tabulate import tabulate
 
-from unlocked.papers import PAPERS
 from unlocked.papers.acid import common
 from unlocked.planning import config
+from unlocked.planning.additions import change_run
+from unlocked.planning.plan import Plan
+from unlocked.planning.selection import select_cells
 from unlocked.settings import flatten
 from unlocked.store import provenance
 from unlocked.training import allocator, runner
@@ -47,8 +49,10 @@ def measure_sizes(workers: torch.Tensor, model: torch.nn.Module) -> dict[str, li
 
 def train(words: list[str], epochs: float, data_root: str) -> dict[str, object]:
     """Train the first epochs, and return the measurements with their provenance."""
-    factory = config.RunFactory(PAPERS["acid"], config.load_scale("paper"), {"data_root": data_root})
-    run = factory.run(SMALL | {"evaluation.points": round(300 / EVERY)} | flatten(config.from_dotlist(words)))
+    plan = Plan("paper", runtime={"data_root": data_root}, only=["acid_table_4"])
+    [ring] = select_cells(plan, "acid_table_4 method=acid graph=ring workers=64 seed=0")
+    changes = SMALL | {"evaluation.points": round(300 / EVERY)} | flatten(config.from_dotlist(words))
+    run = change_run(plan, plan.possible_runs[ring.runs[0]], changes)
     allocator.keep_freed_memory()
     runner.prepare_torch(run)
     made = provenance.describe_process()

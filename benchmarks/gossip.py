@@ -25,20 +25,19 @@ import torch
 from threadpoolctl import threadpool_limits
 from torch.nn.functional import cross_entropy
 
-from unlocked.papers import PAPERS
 from unlocked.papers.acid.common import build_model
 from unlocked.papers.acid.settings import Acid, Evaluation, LargeBatch, Network, PartitionedData, SimulatorRuntime
 from unlocked.papers.acid.training import GossipTraining
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
-from unlocked.planning.config import RunFactory, load_scale
+from unlocked.planning.config import complete_run
 from unlocked.training.runner import build_training, data_key, load_data
 from unlocked.vision.data import Dataset
 
 
 def run_of(settings: dict[str, Any]) -> Run:
     """Return a run of the A²CiD² paper at the quick scale (digits, a multilayer perceptron) with these settings."""
-    return RunFactory(PAPERS["acid"], load_scale("quick"), {}).run(settings)
+    return complete_run("acid", pages.QUICK | settings)
 
 
 def measurements(settings: dict[str, Any]) -> Iterator[Measurement]:

@@ -20,6 +20,12 @@ from unlocked.store.provenance import describe_process
 from unlocked.vision.data import Dataset, Split
 
 Rows = list[dict[str, Any]]
+QUICK = {  # a run of A²CiD² at the scale `quick`
+    **{"data.name": "digits", "model.name": "mlp", "runtime.keep_weights": False, "runtime.wandb": "disabled"},
+    **{"optim.lr": 0.02, "optim.batch_size": 8, "optim.epochs": 60, "optim.clip": None},
+    **{"evaluation.train_limit": 360, "evaluation.worker_images": 60, "evaluation.recalibration_batches": 10},
+    "evaluation.points": 10,
+}
 
 
 @dataclass(frozen=True)

@@ -34,11 +34,10 @@ from unlocked.gossip.clock import Slowdown
 from unlocked.gossip.distributed.exchange import Memory
 from unlocked.gossip.distributed.wire import LOOPBACK, Channel, read
 from unlocked.items.measures import mean_of_second_half
-from unlocked.papers import PAPERS
 from unlocked.papers.acid import settings as acid
 from unlocked.papers.acid.items.tables import tabulate_averaging_shares
 from unlocked.papers.acid.processes.training import ProcessTraining
-from unlocked.planning.config import RunFactory, load_scale
+from unlocked.planning.config import complete_run
 from unlocked.store import integrity, record
 from unlocked.training import runner
 from unlocked.vision.data import Dataset
@@ -354,9 +353,11 @@ def agreement(graph: str, rate: float, seeds: int, results: Path) -> pages.Rows:
     """Train on the digits with both engines, without and with the A²CiD² momentum, and compare the engines."""
     shared = {"graph": graph, "rate": rate, "workers": WORKERS, "evaluation.points": 10}
     shared["optim.epochs"] = (GRADIENTS + 0.5) / (1437 // 8)
-    bases = RunFactory(PAPERS["acid"], load_scale("quick"), {"wandb": "disabled"})
     cases = itertools.product(METHODS, ENGINES.values(), range(seeds))
-    runs = [bases.run({**shared, **engine, "method": method, "seed": seed}) for method, engine, seed in cases]
+    runs = [
+        complete_run("acid", pages.QUICK | shared | engine | {"method": method, "seed": seed})
+        for method, engine, seed in cases
+    ]
     runner.train(runs, results)
     frames = record.to_frames(record.load(integrity.folder_of(results, run)) for run in runs)
     talks = 2 * frames.runs["counts.communications"] / frames.runs["counts.gradients"]

@@ -1,5 +1,5 @@
 # Settings of the workflow. Change them here, by `--config key=value` or by `--configfile`; docs/settings.md lists all.
-# scale: quick # quick, reduced, photographs, gpu or paper
+# scale: quick # quick, photographs, paper, or your own sample sheet
 results: results # folder for the run records
 # figures: paper_figures
 # data_root: data

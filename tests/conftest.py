@@ -24,7 +24,7 @@ import pytest
 import yaml
 from hypothesis import settings
 
-from unlocked.papers import PAPERS
+from scales import make_quick_run
 from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.store import integrity, record
@@ -62,7 +62,7 @@ def in_a_fresh_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
     """Run tests in a folder with only the shipped results, because commands look in the current folder by default."""
     folder = tmp_path_factory.mktemp("cwd")
     (folder / "paper_figures").mkdir()
-    for name in ("reduced", "photographs", "retrained", "partial"):
+    for name in ("photographs", "partial"):
         (folder / "paper_figures" / name).symlink_to(config.ROOT / "paper_figures" / name)
     with contextlib.chdir(folder):
         yield
@@ -120,9 +120,8 @@ def tiny_run() -> MakeRun:
 
     Its arguments change settings: `tiny_run({"optim.lr": 1})` or `tiny_run(workers=8)`.
     """
-    scale = config.load_scale("quick", [f"acid.training.{key}={value}" for key, value in TINY.items()])
-    bases = config.RunFactory(PAPERS["acid"], scale, {"wandb": "disabled"})
-    return lambda changes=None, **more: bases.run((changes or {}) | more)
+    defaults = TINY | {"runtime.wandb": "disabled"}
+    return lambda changes=None, **more: make_quick_run("acid", (changes or {}) | more, defaults)
 
 
 @pytest.fixture

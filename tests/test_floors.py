@@ -22,10 +22,10 @@ ORDER = [
     ["papers"],
     ["planning"],
     ["store"],
-    ["analysis", "record"],
+    ["analysis", "record", "tracking.logger"],
+    ["training"],
     ["report"],
     ["tracking"],
-    ["training"],
     ["workflow"],
     ["cli", "__main__"],
 ]

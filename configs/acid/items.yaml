@@ -1,11 +1,8 @@
 # Tables and figures of A²CiD²: first the paper's, then ours. To add one, add an entry here and the function that
 # `build` names.
-# `needs` lists grids of run settings: all combinations of the values in lists are run, with each of the scale's seeds.
-# `label` is the paper's own number, and `paper_setting` what it trained; the values that it prints are in cells.csv. A
-# scale can leave out parts of a grid, and says so in `note`.
-# `experiments` lists a figure's curves in the paper's own settings. Without `needs`, a scale translates and runs each
-# curve, and each cell of a table. With `needs`, the other curves and cells can be asked for, and get the setting of the
-# nearest of these runs. `cells_of` takes the cells and runs of other tables.
+# `label` is the paper's own number, and `paper_setting` what it trained; the values that it prints are in cells.csv.
+# `experiments` lists a figure's curves in the paper's own settings. `cells_of` takes the cells and runs of other tables.
+# An entry with `panels` shows trainings: the sheets in `configs/scales` say which.
 # `panels` lists the metrics of these runs that the W&B report plots (`cosine/0`: of block 0), by kind: over_epochs,
 # over_time (simulated; over_log_time: its logarithm), final (the last value). `view` lists those of a saved view.
 figure_1:
@@ -23,25 +20,6 @@ figure_1:
   experiments:
     - &ring_of_64 { data.name: imagenet, method: baseline, graph: ring, rate: [1, 2], workers: 64 }
     - { <<: *ring_of_64, method: acid, rate: 1 }
-  needs:
-    - grid: &doubled_baseline
-        <<: &larger_setup
-          data.name: "${scale.acid.large.data}"
-          data.size: "${scale.acid.large.size}"
-          model.name: "${scale.acid.large.model}"
-          optim.epochs: "${scale.acid.large.epochs}"
-          optim.milestones: ["${scale.acid.large.milestones}"] # one value: a list in a list is not crossed
-          clock.law: gamma
-          clock.variation: "${scale.acid.large.variation}"
-          clock.gradient_seconds: "${scale.acid.large.gradient_seconds}"
-          clock.latency: 5.0e-5
-          clock.bandwidth: "${scale.acid.large.bandwidth}"
-        method: baseline
-        graph: ring
-        pairing: availability
-        workers: "${scale.acid.large.most_workers}"
-        rate: [1.0, 2.0]
-    - grid: &accelerated { <<: *doubled_baseline, method: acid, rate: 1.0 }
 figure_2:
   kind: figure
   label: Figure 2
@@ -69,10 +47,6 @@ figure_3:
     - &all_sizes { data.name: cifar10, method: baseline, graph: complete, rate: 1, workers: [4, 8, 16, 32, 64] }
     - { <<: *all_sizes, rate: 2, workers: 64 }
     - { data.name: cifar10, method: allreduce, workers: 64 }
-  needs:
-    - grid: { method: baseline, graph: complete, workers: "${scale.acid.workers}", rate: 1.0 }
-    - grid: { method: baseline, graph: complete, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
-    - grid: { method: allreduce, workers: "${scale.acid.largest}" }
 figure_4:
   kind: figure
   over_time: true
@@ -86,8 +60,6 @@ figure_4:
   panels: { over_epochs: [train_loss] }
   experiments:
     - { <<: *all_sizes, method: [baseline, acid], graph: ring }
-  needs:
-    - grid: { method: [baseline, acid], graph: ring, workers: "${scale.acid.workers}", rate: 1.0 }
 figure_5:
   kind: figure
   over_time: true
@@ -103,10 +75,6 @@ figure_5:
   experiments:
     - *ring_of_64
     - { <<: *ring_of_64, method: acid, rate: 1, workers: [16, 32, 64] }
-  needs:
-    - grid: *doubled_baseline
-    - grid: *accelerated
-    - grid: { <<: *accelerated, workers: "${scale.acid.large.workers}" }
 figure_6:
   kind: figure
   label: Figure 6
@@ -165,10 +133,6 @@ table_4:
     gradients.
   build: unlocked.papers.acid.items.paper_tables.table_4
   panels: { final: [test_accuracy] }
-  needs:
-    - grid: { method: allreduce, workers: "${scale.acid.workers}" }
-    - grid: { method: baseline, graph: [complete, exponential, ring], workers: "${scale.acid.workers}" }
-    - grid: { method: acid, graph: [exponential, ring], workers: "${scale.acid.workers}" }
 table_5:
   kind: table
   label: Table 5
@@ -179,10 +143,6 @@ table_5:
     unless the row names a graph. All runs compute the same total number of gradients.
   build: unlocked.papers.acid.items.paper_tables.table_5
   panels: { final: [test_accuracy] }
-  needs:
-    - grid: &cluster { <<: *larger_setup, method: allreduce, workers: "${scale.acid.large.workers}" }
-    - grid: &pairs { <<: *cluster, method: [baseline, acid], graph: ring, pairing: availability, rate: [1.0, 2.0] }
-    - grid: { <<: *pairs, method: baseline, graph: complete, rate: 1.0 }
 table_6:
   kind: table
   label: Table 6
@@ -193,9 +153,6 @@ table_6:
     minutes are simulated; the paper's are measured on A100 GPUs, and its values have two significant digits.
   build: unlocked.papers.acid.items.paper_tables.table_6
   panels: { final: [virtual_seconds] }
-  needs:
-    - grid: { <<: *cluster, workers: "${scale.acid.large.most_workers}" }
-    - grid: { <<: *pairs, graph: exponential, rate: 1.0, workers: "${scale.acid.large.most_workers}" }
 # The following go beyond the paper.
 agreement:
   kind: figure
@@ -222,26 +179,7 @@ narrow_ring:
     its worker's last step. All-reduce starts from a single initialisation.
   build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy] }
-  on_request: true
-  seeds: 1
   experiments: &ring_methods [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
-  needs:
-    - grid: &narrow
-        method: allreduce
-        workers: "${scale.acid.largest}"
-        model.name: resnet18
-        model.width: 0.125
-        optim.lr: 0.025
-    - grid: &narrow_gossip
-        <<: *narrow
-        method: baseline
-        graph: ring
-        rate: [1.0, 2.0]
-        pairing: availability
-        fixed_count: true
-        gradient_read: start
-        init: mean_of_independent
-    - grid: { <<: *narrow_gossip, method: acid, rate: 1.0, dynamics: released }
 small_images:
   kind: figure
   over_time: true
@@ -252,21 +190,7 @@ small_images:
     and the width differ from the scale's recipe. This setup was chosen after a first look at its results with one seed.
   build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
-  on_request: true
-  seeds: 3
   experiments: *ring_methods
-  needs:
-    - grid: &small_gossip
-        <<: &small
-          workers: "${scale.acid.largest}"
-          data.size: 8
-          model.name: resnet18
-          model.width: 0.125
-        method: baseline
-        graph: ring
-        rate: [1.0, 2.0]
-    - grid: { <<: *small_gossip, method: acid, rate: 1.0 }
-    - grid: { <<: *small, method: allreduce, seed: 0 }
 stored_gradients:
   kind: figure
   over_time: true
@@ -277,42 +201,19 @@ stored_gradients:
     but not the mixing of its own step. The baseline does not mix.
   build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
-  on_request: true
-  needs:
-    - grid: &unmixed { method: baseline, graph: ring, workers: "${scale.acid.largest}", rate: [1.0, 2.0] }
-    - grid: { <<: *unmixed, method: acid, rate: 1.0, gradient_read: stored }
 engines:
   kind: table
   title: the same training in simulation and with real processes
   caption: >
-    Ring of ${scale.acid.engine_workers} workers, one communication per gradient (Poisson), ${scale.acid.engine_epochs}
-    epochs. Virtual time: the simulator behind all figures, with gamma-distributed gradient durations (coefficient of
+    Ring of 4 workers, one communication per gradient (Poisson).
+    Virtual time: the simulator behind all figures, with gamma-distributed gradient durations (coefficient of
     variation 0.3) and workers paired first come, first served. Processes: one process per worker, which picks a random
-    neighbour, on the machine that made this table; every gradient is stretched by a factor of
-    ${scale.acid.engine_stretch} (by sleeping), because workers without a core of their own would compete. Columns with
+    neighbour, on the machine that made this table; at `quick`, every gradient is stretched
+    by a factor of 12 (by sleeping), because workers without a core of their own would compete. Columns with
     percentages show the share of gradients by the number of averagings since their worker's previous gradient.
     Consensus distance: mean over the training. Means over seeds.
   build: unlocked.papers.acid.items.tables.engines
   panels: { over_epochs: [consensus_distance, train_loss] }
-  needs:
-    - grid:
-        engine: processes
-        method: [baseline, acid]
-        graph: ring
-        rate: 1.0
-        workers: "${scale.acid.engine_workers}"
-        optim.epochs: "${scale.acid.engine_epochs}"
-        clock.slow_workers: "${scale.acid.engine_workers}"
-        clock.slow_factor: "${scale.acid.engine_stretch}"
-    - grid:
-        method: [baseline, acid]
-        graph: ring
-        rate: 1.0
-        workers: "${scale.acid.engine_workers}"
-        optim.epochs: "${scale.acid.engine_epochs}"
-        pairing: availability
-        gradient_read: start
-        clock.law: gamma
 learning_rate:
   kind: figure
   title: test accuracy against the learning rate
@@ -322,17 +223,7 @@ learning_rate:
     paper). Points show the mean over seeds, bars the standard deviation; crosses: some of the runs diverged (below the
     axis: all). Accuracies more than 16 percentage points below the best are not shown.
   build: unlocked.papers.acid.items.comparisons.learning_rate
-  pilot: [mlp/*, conv/*, conv_clipped/*, batch_norm/*]
   panels: { final: [test_accuracy, worker_test_accuracy_mean] }
-  needs:
-    - grid: &rates { method: allreduce, workers: "${scale.acid.largest}", optim.lr: "${scale.acid.learning_rates}" }
-      regimes: &networks [mlp, batch_norm]
-    - grid: { <<: *rates, method: baseline, graph: complete, rate: 1.0 }
-      regimes: *networks
-    - grid: { <<: *rates, method: baseline, graph: ring, rate: [1.0, 2.0] }
-      regimes: *networks
-    - grid: { <<: *rates, method: acid, graph: ring, rate: 1.0, strength: [1.0, "${scale.acid.weaker}"] }
-      regimes: *networks
 gap_to_allreduce:
   kind: table
   title: the gap to all-reduce against the communication rate
@@ -342,72 +233,15 @@ gap_to_allreduce:
     and gossip that of each worker.
   build: unlocked.papers.acid.items.tables.gap_to_allreduce
   panels: { final: [test_accuracy, average_train_loss] }
-  seeds: 1
-  needs:
-    - grid: { method: allreduce, workers: 16 }
-    - grid: { method: baseline, graph: complete, workers: 16, rate: [1.0, 4.0, 16.0] }
-strength:
-  kind: figure
-  title: strength of A²CiD²'s momentum
-  caption: >
-    A²CiD² on the ring at one communication per gradient, with constants computed for cχ₁ instead of χ₁: η =
-    1/(2√(cχ₁χ₂)), α̃ = √(cχ₁/χ₂)/2. c = 1 is the paper's choice; c = χ₂/χ₁ gives the asynchronous baseline. Left of
-    each panel: the baseline at two communications per gradient. All values are relative to the baseline at one, with
-    the same data, SGD momentum, pairing and number of workers, each method at its own learning rate. Workers are paired
-    by Poisson clocks, or first come, first served, as on real machines. Consensus distance and loss difference (the
-    workers' mean training loss minus that of their average) are means over the training; accuracy is that of single
-    workers at its end. Open circles: at a smaller learning rate than the baseline's, which alone reduces distance and
-    loss difference. Points show the mean over seeds, bars the standard deviation; crosses: some of the runs diverged.
-    Where the average has a higher loss than the workers, a logarithmic axis has no point.
-  build: unlocked.papers.acid.items.comparisons.strength
-  panels: { over_epochs: [consensus_distance, loss_difference], final: [worker_test_accuracy_mean, test_accuracy] }
-  needs:
-    - grid: &weaker
-        method: acid
-        graph: ring
-        rate: 1.0
-        workers: "${scale.acid.strength_workers}"
-        strength: "${scale.acid.strengths}"
-        data.partition: "${scale.acid.partitions}"
-        evaluation.disagreement: "${scale.acid.disagreement}"
-        evaluation.points: "${scale.acid.points}"
-    - grid: { <<: *weaker, optim.momentum: 0.0, optim.lr: "${scale.acid.plain_lr}" }
-    - grid: &against
-        method: baseline
-        graph: ring
-        rate: [1.0, 2.0]
-        workers: "${scale.acid.strength_workers}"
-        data.partition: "${scale.acid.partitions}"
-        evaluation.disagreement: "${scale.acid.disagreement}"
-        evaluation.points: "${scale.acid.points}"
-    - grid: { <<: *against, optim.momentum: 0.0, optim.lr: "${scale.acid.plain_lr}" }
-    - grid: { <<: *weaker, workers: "${scale.acid.largest}", data.partition: iid, pairing: availability }
-    - grid: { <<: *against, workers: "${scale.acid.largest}", data.partition: iid, pairing: availability }
 released_code:
   kind: table
   title: behaviours of the released code
   caption: >
-    A²CiD² on a ring of ${scale.acid.released_workers} workers, ResNet-18 with BatchNorm at ${scale.acid.released_width}
-    times the width, ${scale.acid.released_epochs} epochs. The rows apply what the released code does differently from
+    A²CiD² on a ring of 16 workers, ResNet-18 with BatchNorm.
+    The rows apply what the released code does differently from
     the paper's definition, one at a time and together: workers send x from before the mixing (released dynamics); every
     gradient is clipped to norm 1; all workers start from the mean of independent initialisations, which shrinks the
     weights; the average is tested with the BatchNorm statistics of worker 0. Consensus distance: mean over the
     training, relative to the first row with the same seed.
   build: unlocked.papers.acid.items.tables.released_code
   panels: { over_epochs: [consensus_distance], final: [test_accuracy, worker_test_accuracy_mean] }
-  needs:
-    - grid: &batch_norm
-        method: acid
-        graph: ring
-        rate: 1.0
-        workers: "${scale.acid.released_workers}"
-        model.name: resnet18
-        model.width: "${scale.acid.released_width}"
-        optim.epochs: "${scale.acid.released_epochs}"
-        optim.warmup_epochs: 0
-        dynamics: [exact, released]
-        evaluation.points: 10
-        optim.clip: [null, 1.0]
-    - grid: { <<: *batch_norm, dynamics: exact, optim.clip: null, init: mean_of_independent }
-    - grid: { <<: *batch_norm, dynamics: exact, optim.clip: null, batch_norm: worker0 }
-    - grid: { <<: *batch_norm, dynamics: released, optim.clip: 1.0, init: mean_of_independent, batch_norm: worker0 }

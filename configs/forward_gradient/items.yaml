@@ -1,6 +1,5 @@
 # Tables and figures of forward gradients. The keys of an entry are explained in ../acid/items.yaml.
-# The paper's own come first. A table runs the experiments of its cells in cells.csv, a figure its `experiments`. Both
-# are in the paper's settings, which each scale translates (`data_sets`, `large`) and thins (`thinning`).
+# The paper's own come first. A table shows its cells in cells.csv, a figure its `experiments`.
 table_1:
   kind: table
   label: Table 1
@@ -286,37 +285,10 @@ learning_rate:
   caption: >
     Test accuracy of ResNet-18 in 8 blocks at the end of training, against the learning rate. Dashed (if there are such
     runs): the local target with a guess other than the local one; dotted: guesses in the weights with one coefficient
-    per sample. Auxiliary nets: ${scale.forward_gradient.auxiliary}. Points show the mean over seeds, bars the standard
+    per sample. Points show the mean over seeds, bars the standard
     deviation.
   build: unlocked.papers.forward_gradient.items.figures.learning_rate
-  pilot: ["*"]
   panels: { final: [test_accuracy, train_accuracy] }
-  needs:
-    - grid: &rates
-        optim.lr: "${scale.forward_gradient.learning_rates}"
-        seed: "${scale.seeds[0]}"
-        target: global
-        guess: [global, frozen]
-    - grid: { <<: *rates, target: local, guess: local, auxiliary: "${scale.forward_gradient.auxiliary}" }
-    - grid: { <<: *rates, guess: random, space: [weight, activity] }
-    - grid: { <<: *rates, guess: random, space: weight, averaged: false }
-    - grid:
-        <<: *rates
-        guess: [ntk, fixed_ntk, local]
-        space: [weight, activity]
-        auxiliary: "${scale.forward_gradient.auxiliary}"
-    - grid:
-        <<: *rates
-        guess: local
-        space: weight
-        averaged: false
-        auxiliary: "${scale.forward_gradient.auxiliary}"
-    - grid:
-        <<: *rates
-        target: local
-        guess: [random, ntk, fixed_ntk]
-        space: [weight, activity]
-        auxiliary: "${scale.forward_gradient.auxiliary}"
 auxiliary_width:
   kind: table
   title: accuracy against the size of the auxiliary nets
@@ -325,7 +297,3 @@ auxiliary_width:
     evaluation), with cnn auxiliary nets of the paper's 32 hidden channels, and with an eighth of them.
   build: unlocked.papers.forward_gradient.items.tables.auxiliary_width
   panels: { final: [test_accuracy, train_accuracy] }
-  needs:
-    - grid: { target: global, guess: global }
-    - grid: &sizes { model.auxiliary_width: [0.125, 1], auxiliary: cnn, target: local, guess: local }
-    - grid: { <<: *sizes, target: global, space: [weight, activity] }

@@ -35,25 +35,22 @@ from unlocked.errors import (
 lazy from unlocked import launcher
 lazy from unlocked._utils.units import human_time
 lazy from unlocked.analysis import claims as claim_tests
-lazy from unlocked.analysis import power
 lazy from unlocked.items.copies import note_copies
 lazy from unlocked.items.output import write_text
 lazy from unlocked.papers import PAPERS
 lazy from unlocked.papers.run import Run
-lazy from unlocked.planning import export
-lazy from unlocked.planning.config import read_runtime, run_from_file, scale_names
+lazy from unlocked.planning.config import read_runtime, run_from_file
 lazy from unlocked.planning.plan import Plan, get_plan
+lazy from unlocked.planning.sheet import list_scale_names
 lazy from unlocked.plugins import explain_error
-lazy from unlocked.report import build, gallery, html, redraw, runs_table
-lazy from unlocked.report import costs as cost_tables
+lazy from unlocked.report import build, gallery, html, runs_table
 lazy from unlocked.report import docs as manual
 lazy from unlocked.report.cells import format_cells, list_cells
 lazy from unlocked.report.check_report import print_check
 lazy from unlocked.report.pending import MissingRuns, write_placeholder
-lazy from unlocked.report.sources import Sources, find_origin, plan_nothing
+lazy from unlocked.report.sources import Sources, plan_nothing
 lazy from unlocked.store import integrity
 lazy from unlocked.store.catalogue import list_folders
-lazy from unlocked.store.record import to_frames
 lazy from unlocked.tracking import reports, sync
 lazy from unlocked.training import allocator, runner
 lazy from unlocked.training.cards import claim_card
@@ -77,8 +74,8 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "words": {"nargs": argparse.REMAINDER, "help": "targets, --config KEY=VALUE, and other options of Snakemake"},
     "file": {"metavar": "FILE", "help": "the study, a YAML file"},
     "configs": {"nargs": "*", "default": [], "type": Path, "metavar": "CONFIG", "help": "settings files, one per run"},
-    "--scale": {"default": "quick", "help": "quick, reduced, photographs, gpu, paper (default: %(default)s)"},
-    "--set": {**PAIRS, "help": "change settings of the scale, e.g. seeds=[0,1,2]"},
+    "--scale": {"default": "quick", "help": "quick, photographs, paper, or your sheet FILE.csv (default: %(default)s)"},
+    "--set": {**PAIRS, "help": "override columns of the sheet, e.g. seeds=[0,1,2]"},
     "--runtime": {**PAIRS, "help": "how runs are executed, e.g. device=cuda"},
     "--results": {"type": Path, "default": Path("results"), "help": "folder of the run records"},
     "--figures": {"type": Path, "default": Path("paper_figures"), "help": "folder of the tables and figures"},
@@ -88,12 +85,10 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--items": {**MANY, "metavar": "NAME", "help": "figures and tables that need these runs (default: as in the plan)"},
     "--json": {**FLAG, "help": "print JSON"},
     "--paper": {"metavar": "KEY", "help": "list only this paper's figures, tables and runs"},
-    "--sheet": {"type": Path, "metavar": "FOLDER", "help": "write the scale there as a sample sheet, SCALE.csv"},
     "--runs": {**MANY, "metavar": "ID", "help": "ids of runs in the plan, instead of config files"},
     "--study": {"type": Path, "metavar": "FILE", "help": "the study whose plan has the --runs"},
     "--against": {"type": Path, "metavar": "FILE", "help": "compare the results with those in this table of runs"},
     "--restore": {**ZIP, "help": "create the records of the shipped runs, or the runs in a file of --out"},
-    "--power": {**FLAG, "help": "show how many seeds each part of a claim needs, from recorded or shipped runs"},
     "--gallery": {**FLAG, "help": "write all tables and figures on a Markdown page, instead of the HTML report"},
     "--wandb": {**FLAG, "help": "write the W&B reports, offline, instead of the HTML report"},
     "--upload": {**FLAG, "help": "with --wandb: upload the runs and save the reports"},
@@ -121,16 +116,9 @@ def read_sources(arguments: argparse.Namespace, only: Sequence[str] | None = Non
 
 def read_any_sources(arguments: argparse.Namespace) -> Sources:
     """Return the sources of a scale, which needs no file if the results have runs of it."""
-    if arguments.set or arguments.scale in scale_names() or not list_folders(arguments.results, arguments.scale):
+    if arguments.set or arguments.scale in list_scale_names() or not list_folders(arguments.results, arguments.scale):
         return read_sources(arguments)
     return Sources(plan_nothing(arguments.scale, read_runtime(arguments.runtime)), arguments.results, arguments.figures)
-
-
-def note_kept(sources: Sources, path: Path) -> bool:
-    """Return whether a file of earlier results exists. If so, print that it is used in place of records."""
-    if path.is_file():
-        say(f"no recorded runs in {sources.results}; using {path} ({find_origin(path)}, {len(sources.runs.runs)} runs)")
-    return path.is_file()
 
 
 def write_output(path: Path | None, text: str) -> None:
@@ -142,10 +130,6 @@ def write_output(path: Path | None, text: str) -> None:
 def plan(arguments: argparse.Namespace) -> None:
     """List all figures, tables and runs with their expected costs."""
     plan = read_plan(arguments)
-    if arguments.sheet:
-        export.write_sheet(export.list_rows(plan), path := arguments.sheet / f"{plan.scale.name}.csv")
-        print(path)
-        return
     described = plan.describe(arguments.paper and choose("--paper", arguments.paper, PAPERS))
     if arguments.json:
         print(json.dumps(described, indent=1))
@@ -162,9 +146,9 @@ def plan(arguments: argparse.Namespace) -> None:
     on_gpu = any(text.startswith("device=cuda") for text in arguments.runtime)
     cost = f"about {human_time(total['seconds'])} on one {'GPU' if on_gpu else 'core'} (to a factor of two)"
     print(f"{total['items']} items, {total['runs']} runs, {total['gradients']} gradients, {cost}")
-    for paper, paper_scale in plan.scale.papers.items():
-        if paper_scale.warning and arguments.paper in (None, paper):
-            print(paper_scale.warning)
+    for paper, warning in plan.scale.texts.warnings.items():
+        if arguments.paper in (None, paper):
+            print(warning)
 
 
 def data(arguments: argparse.Namespace) -> None:
@@ -204,7 +188,8 @@ def train(arguments: argparse.Namespace) -> None:
         print("the deadline has passed: nothing is trained")
         return
     runs, items = select_runs(arguments)
-    if arguments.scale != OPTIONS["--scale"]["default"] and (others := {run.scale for run in runs} - {arguments.scale}):
+    is_given = arguments.configs and arguments.scale != OPTIONS["--scale"]["default"]
+    if is_given and (others := {run.scale for run in runs} - {arguments.scale}):
         raise SettingError("--scale", arguments.scale, f"is for runs of the plan; these files say {min(others)}")
     items |= {run.id: arguments.items for run in runs if arguments.items}
     with claim_card(runs) as placed:
@@ -256,9 +241,8 @@ def item(arguments: argparse.Namespace) -> int:
 
 def draw_item(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
     """Create one figure or table. The message of any error names it."""
-    builder = redraw if plan.only_shipped or plan.scale.head.shipped == plan.scale.name else build
     try:
-        print(*builder.build(plan.item(name), plan, arguments.results, arguments.figures), sep="\n")
+        print(*build.build(plan.item(name), plan, arguments.results, arguments.figures), sep="\n")
     except Exception as error:
         if not (isinstance(error, MissingRuns) and arguments.pending):
             error.add_note(f"{name} was not drawn")
@@ -283,20 +267,12 @@ def runs(arguments: argparse.Namespace) -> None:
 
 
 def claims(arguments: argparse.Namespace) -> None:
-    """Judge the papers' claims by the recorded and shipped runs; without records, show the stored verdicts."""
+    """Judge the papers' claims by the recorded and shipped runs of a scale."""
     sources = read_sources(arguments, ["claims_verdicts"])
-    if arguments.power:
-        table = power.tabulate_power(sources.plan.claims, to_frames(sources.finished), sources.plan.scale.head)
-        print(table.to_json(orient="records", indent=1) if arguments.json else power.as_markdown(table))
-        return
-    kept = sources.frames.runs.empty and note_kept(sources, sources.verdicts)
-    if kept:
-        judged = claim_tests.read(sources.verdicts)
-    else:
-        frames, others = sources.gather([*sources.plan.runs])
-        if note := note_copies(frames.runs, others):
-            say(note.strip())
-        judged = claim_tests.tabulate_verdicts(sources.plan.claims, frames)
+    frames, others = sources.gather([*sources.plan.runs])
+    if note := note_copies(frames.runs, others):
+        say(note.strip())
+    judged = claim_tests.tabulate_verdicts(sources.plan.claims, frames)
     rows = json.loads(judged.to_json(orient="records"))  # pandas turns NaN into null
     print(json.dumps(rows, indent=1, ensure_ascii=False) if arguments.json else claim_tests.as_text(judged))
 
@@ -335,21 +311,12 @@ def bench(arguments: argparse.Namespace) -> int:
     return subprocess.call([*words, "--json"] if arguments.json else words)
 
 
-def costs(arguments: argparse.Namespace) -> None:
-    """List what each figure and table of a scale cost, from Snakemake's benchmark files or the table of runs."""
-    sources = read_sources(arguments)
-    shipped = sources.frames.runs.empty and not sources.runs.runs.empty
-    kept = shipped and note_kept(sources, sources.table_of_runs)
-    table = (
-        cost_tables.tabulate_from_runs(sources) if kept else cost_tables.tabulate_costs(sources.plan, sources.results)
-    )
-    print(table.to_json(orient="index", indent=1) if arguments.json else cost_tables.as_markdown(table))
-
-
 def doctor(arguments: argparse.Namespace) -> None:
-    """Show what this machine can run, what is missing, and how long each scale would take here."""
-    findings = examination.build_report(arguments.root, arguments.results)
-    print(json.dumps(findings, indent=1) if arguments.json else examination.as_text(findings))
+    """Show what this machine can run, and what is missing."""
+    findings = [*examination.examine(arguments.root, arguments.results)]
+    print(
+        json.dumps({"findings": [*map(vars, findings)]}, indent=1) if arguments.json else "\n".join(map(str, findings))
+    )
 
 
 def docs(arguments: argparse.Namespace) -> None:
@@ -378,7 +345,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
         cells: f"selection {RECORDED} --json",
         report: f"{RECORDED} --gallery --out|--wandb --upload --dry-run",
         browse: RECORDED,
-        claims: f"{RECORDED} --json --power",
+        claims: f"{RECORDED} --json",
     },
     "train and compare": {
         train: f"configs|--runs {RECORDED} --study --change --items --again --alone --deadline",
@@ -389,9 +356,8 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
     },
     "plan": {
         doctor: "--results --figures --root --json",
-        plan: f"{PLANNED} --paper --json --sheet",
+        plan: f"{PLANNED} --paper --json",
         settings: "--write",
-        costs: f"{RECORDED} --json",
     },
     "for maintainers": {
         docs: f"{RECORDED} --write",
@@ -401,7 +367,7 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
 }
 COMMANDS = {action: options.replace("|", " ") for group in GROUPS.values() for action, options in group.items()}
 _SCALES: dict[Action, dict[str, Any]] = {  # commands with another `--scale`
-    docs: {"default": "reduced"},
+    docs: {"default": "photographs"},
     curves: {"default": "paper"},
     runs: {"default": None, "help": "any folder in the results (default: all for --out and --against, else quick)"},
 }
@@ -442,7 +408,7 @@ def parser() -> argparse.ArgumentParser:
 def insert_reproduce(words: Sequence[str]) -> list[str]:
     """Return the arguments of `unlocked` for those of `reproduce.py`, which name a command or else targets.
 
-    A name that is both is the target, unless one of the command's options is given, as in `report --scale reduced`.
+    A name that is both is the target, unless one of the command's options is given, as in `report --scale photographs`.
     """
     options = {action.__name__: set(names.split()) - {"--dry-run"} for action, names in COMMANDS.items()}
     name = "".join(words[:1])

@@ -2,22 +2,25 @@
 
 The name, `provenance.code`, is a revision such as `r0`. Maintainers raise it for the runs whose results they change, by
 an entry in `CHANGES`; all their other changes leave it alone, and so train nothing again. They also keep a checksum of
-each file that trains. A file with another checksum was edited by the user, and its content joins the name:
-`r0-1a2b3c4d5e6f7a8b`. So does the code of the plugins that the run uses.
+each file that trains. A file with another checksum was edited by the user, and if the run imports it, its content
+joins the name: `r0-1a2b3c4d5e6f7a8b`. So do the files of the plugins that the run uses.
 """
 
 import functools
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
+from unlocked._utils.imports import follow_imports
 from unlocked._utils.paths import PACKAGE
 
 # One entry for each change of results: the settings of the runs that it affects, e.g. {"guess": "ntk", "span": True}.
 CHANGES: list[dict[str, Any]] = []
 CHECKSUMS = PACKAGE / "training_files.sha256"
-# Every file counts as one that trains, unless it is in one of these folders or is one of these files.
+# Imports of these folders and files are not followed: they change no result.
 _NOT_TRAINING = {"analysis", "items", "planning", "report", "store", "tracking", "workflow", "shipped", "cli.py"}
+_RUNNER = "unlocked.training.runner"
 _FOLDERS_OF_PAPER = {"acid": {"acid", "gossip"}, "forward_gradient": {"forward_gradient"}}
 
 
@@ -28,8 +31,9 @@ def digest(*texts: str) -> str:
 
 def hash_sources() -> dict[str, str]:
     """Return the SHA-256 of each Python file as it is on disk now, by its path in the package."""
-    paths = sorted(PACKAGE.rglob("[!.]*.py"))
-    return {path.relative_to(PACKAGE).as_posix(): hashlib.sha256(path.read_bytes()).hexdigest() for path in paths}
+    paths = {path.relative_to(PACKAGE).as_posix(): path for path in sorted(PACKAGE.rglob("*.py"))}
+    visible = (name for name in paths if "/." not in f"/{name}")
+    return {name: hashlib.sha256(paths[name].read_bytes()).hexdigest() for name in visible}
 
 
 loaded_sources = functools.cache(hash_sources)  # as they were when this process first asked
@@ -54,6 +58,24 @@ def find_edits() -> dict[str, str]:
     return {path: checksum for path, checksum in sorted(present.items()) if checksum != released.get(path)}
 
 
+@functools.cache
+def list_imported(*modules: str) -> frozenset[str]:
+    """Return the files that a training imports, given the modules of its kind. Every reader of data counts."""
+
+    def is_training(path: Path) -> bool:
+        return _NOT_TRAINING.isdisjoint(path.relative_to(PACKAGE).parts)
+
+    starts = [PACKAGE.joinpath(*name.split(".")[1:]).with_suffix(".py") for name in (*modules, _RUNNER)]
+    files = follow_imports([*starts, *PACKAGE.glob("vision/data/*.py")], [PACKAGE.parent], is_training)
+    packages = {folder / "__init__.py" for path in files for folder in path.parents if folder.is_relative_to(PACKAGE)}
+    return frozenset(path.relative_to(PACKAGE).as_posix() for path in files | packages)
+
+
+def select_edits(*modules: str) -> dict[str, str]:
+    """Return the edits of the files that a training imports, given the modules of its kind."""
+    return {path: checksum for path, checksum in find_edits().items() if path in list_imported(*modules)}
+
+
 def count_changes(paper: str, get_setting: Callable[[str], Any]) -> int:
     """Return a run's revision: how many of the `CHANGES` affect it."""
     return sum(
@@ -62,9 +84,9 @@ def count_changes(paper: str, get_setting: Callable[[str], Any]) -> int:
     )
 
 
-def name_code(paper: str, get_setting: Callable[[str], Any], plugins: Sequence[str]) -> str:
-    """Return the name of a run's code, given its paper, its settings and the digests of its plugins."""
+def name_code(paper: str, get_setting: Callable[[str], Any], edits: Mapping[str, str], plugins: Sequence[str]) -> str:
+    """Return the name of a run's code, given its paper, its settings, its edits and the digests of its plugins."""
     parts = [f"r{count_changes(paper, get_setting)}"]
-    if edits := select_paper(find_edits(), paper):
+    if edits:
         parts.append(digest(*edits, *edits.values()))
     return "-".join([*parts, *plugins])

@@ -13,8 +13,8 @@ from unlocked.items.cell import TableCell, matches
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.planning import published
-from unlocked.planning.config import SCALES
 from unlocked.planning.plan import Plan
+from unlocked.planning.sheet import SCALES
 from unlocked.report.build import draw_item, make_context
 from unlocked.settings import flatten
 

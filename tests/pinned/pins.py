@@ -18,6 +18,7 @@ import pandas as pd
 from unlocked import revision
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
+from unlocked.planning.sheet import SCALES
 from unlocked.settings import flatten
 from unlocked.store import integrity, record
 from unlocked.training import runner
@@ -51,7 +52,7 @@ def describe_runs(plan):
 def describe_numbers():
     """Return for each shipped CSV file of an item how many numbers it has, and a digest of them."""
     described = {}
-    for folder in ("reduced", "photographs", "partial/paper"):
+    for folder in ("photographs", "partial/paper"):
         for path in sorted((SHIPPED / folder).glob("*/*.csv")):
             numbers = pd.read_csv(path).select_dtypes("number").to_numpy(float).ravel()
             described[path.relative_to(SHIPPED).as_posix()] = summarise([f"{number:.6g}" for number in numbers])
@@ -120,7 +121,7 @@ def renew_trainings():
 
 if __name__ == "__main__":
     actions = {
-        "runs": lambda: write_pins("runs", {scale: describe_runs(Plan(scale)) for scale in config.SCALES}),
+        "runs": lambda: write_pins("runs", {scale: describe_runs(Plan(scale)) for scale in SCALES}),
         "numbers": lambda: write_pins("numbers", describe_numbers()),
         "trainings": renew_trainings,
     }

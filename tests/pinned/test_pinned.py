@@ -5,7 +5,7 @@ import pytest
 
 from scales import read_plan
 from unlocked import revision
-from unlocked.planning.config import SCALES
+from unlocked.planning.sheet import SCALES
 
 
 @pytest.mark.parametrize("scale", SCALES)

@@ -19,9 +19,9 @@ from unlocked.analysis import claims
 from unlocked.errors import SettingError
 from unlocked.items.agreement import measure_agreement
 from unlocked.items.cell import matches
-from unlocked.planning.config import SCALES
 from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
+from unlocked.planning.sheet import SCALES
 from unlocked.planning.shipped_files import read_packed_ids
 from unlocked.report import build, redraw, runs_table
 from unlocked.report.sources import FIGURES, Sources

@@ -183,7 +183,7 @@ def is_launched(wildcards):
 def get_group(wildcards):
     """Return the group of a short run, which shares a cluster's job. A time that is set for `train` is for one run."""
     run = get_run(wildcards)
-    is_short = run.processes == 1 and run.estimate().seconds < 60 * PLAN.scale.head.job_minutes / 10
+    is_short = run.processes == 1 and run.estimate().seconds < 60 * PLAN.scale.texts.job_minutes / 10
     if not (is_short and is_on_cluster()) or "runtime" in workflow.resource_settings.overwrite_resources.get(
         "train", ()
     ):

@@ -10,58 +10,43 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator
 
 from unlocked.analysis import claims
-from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
 from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.items.table import Table
-from unlocked.planning import migrations
 
 AXIS = {
     "ratio": "ratio",
     "percentage points": "difference in percentage points",
     "exponent": "exponent (slope on logarithmic axes)",
     "cosine": "cosine, or difference of cosines",
-    "rank correlation": "rank correlation",
 }  # axis labels by unit, in the order of the panels
 LOOKS = {  # colour and marker of each verdict; either is enough to tell them apart
-    SUPPORTED: (style.GREEN, "o"),
-    NOT_SUPPORTED: (style.RED, "X"),
-    claims.NO_DIFFERENCE: (style.BLUE, "P"),
+    claims.SUPPORTED: (style.GREEN, "o"),
+    claims.NOT_SUPPORTED: (style.RED, "X"),
     claims.INCONCLUSIVE: (style.ORANGE, "D"),
-    claims.FEW_SEEDS: (style.SKY, "v"),
-    claims.PIPELINE_CHECK: (style.SKY, "v"),
-    claims.NOT_RUN: ("0.5", "s"),
+    claims.NOT_TESTED: ("0.5", "s"),
 }
 DASHED: dict[str, Any] = {"color": "0.35", "linestyle": (0, (2, 1.2)), "linewidth": 0.9}
-MUTED = "0.45"  # text about claims that are not the papers', and the papers' own values
-SYMBOLS = {"√(χ₁χ₂)": r"$\sqrt{\chi_1\chi_2}$", "χ₁": r"$\chi_1$", "χ₂": r"$\chi_2$"}  # the font has no subscripts
+MUTED = "0.45"  # the papers' own values
+SYMBOLS = {"χ₁": r"$\chi_1$"}  # the font has no subscripts
 
 
 def judge_claims(context: Context) -> pd.DataFrame:
     """Judge all claims; both the table and the figure are made from the result."""
-    return claims.tabulate_verdicts(context.claims, context.frames).assign(format=migrations.FORMAT)
+    return claims.tabulate_verdicts(context.claims, context.frames)
 
 
 @drawn_from(judge_claims)
 def verdicts(numbers: pd.DataFrame, _: Context) -> Table:
     """Return a table of all claims with their verdicts, each followed by its parts with effect and threshold."""
-    return claims.as_table(numbers.fillna({"reason": ""}))
+    return claims.as_table(numbers)
 
 
 @drawn_from(judge_claims)
-def effects(numbers: pd.DataFrame, context: Context) -> Canvas:  # noqa: ARG001
-    """Plot the part that decided each claim: mean, interval, threshold and claimed range; one panel per unit.
-
-    Claims that were not run are left out, unless none was run. Hollow markers show claims with parts that were not run.
-    """
-    decided = pd.DataFrame(
-        [{"in_part": False} | claims.describe_deciding_part(parts) for parts in claims.group_by_claim(numbers)]
-    )
-    ran = decided[decided["verdict"] != claims.NOT_RUN]
-    shown = decided if ran.empty else ran
-    sides = [*map(claims.read_bounds, shown["threshold"])]
-    drawn = shown.assign(least=[low for low, _ in sides], most=[high for _, high in sides])
+def effects(numbers: pd.DataFrame, _: Context) -> Canvas:
+    """Plot each part that has an effect: mean, interval, threshold and claimed range; one panel per unit."""
+    drawn = numbers.dropna(subset="effect")
     panels = {unit: drawn[drawn["unit"] == unit] for unit in AXIS if unit in set(drawn["unit"])}
     height = 0.15 * len(drawn) + 0.36 * len(panels)
     ratios = [len(rows) + 0.4 for rows in panels.values()]
@@ -72,12 +57,8 @@ def effects(numbers: pd.DataFrame, context: Context) -> Canvas:  # noqa: ARG001
     handles: dict[str, Any] = {
         name: Line2D([], [], color=color, marker=marker, markersize=4.5)
         for name, (color, marker) in LOOKS.items()
-        if name in set(drawn["verdict"]) - {claims.NOT_RUN}  # shown as text instead of a marker
+        if name in set(drawn["verdict"])
     }
-    if shown["in_part"].any():
-        handles["some parts not run"] = Line2D(
-            [], [], color="0.35", marker="o", markersize=4.5, markerfacecolor="white"
-        )
     handles |= {"threshold": Line2D([], [], **DASHED), "where the claim lies": Patch(color="0.93")}
     style.legend_below(figure, list(handles.values()), list(handles), 6)
     return figure
@@ -91,7 +72,7 @@ def draw_panel(ax: Axes, rows: pd.DataFrame, unit: str) -> None:
         ax.xaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
         ax.xaxis.set_major_formatter("{x:g}")
         ax.minorticks_off()
-    labels = "\n".join(rows["id"] + " " + rows["kind"].map(claims.KINDS) + " " + rows["statistic"])
+    labels = "\n".join(rows["id"] + " " + rows["statistic"])
     for symbol, mathematics in SYMBOLS.items():
         labels = labels.replace(symbol, mathematics)
     ax.set(xlim=span, ylim=(len(rows) - 0.4, -0.6))
@@ -102,11 +83,6 @@ def draw_panel(ax: Axes, rows: pd.DataFrame, unit: str) -> None:
     ax.grid(False, axis="y")
     for y, row in enumerate(rows.itertuples()):
         draw_row(ax, y, row, span)
-    theirs = int((rows["kind"] == "published").sum())
-    for label in ax.get_yticklabels()[theirs:]:
-        label.set_color(MUTED)
-    if 0 < theirs < len(rows):
-        ax.axhline(theirs - 0.5, color=MUTED, linewidth=0.6)
 
 
 def draw_row(ax: Axes, y: int, row: Any, span: tuple[float, float]) -> None:
@@ -115,20 +91,17 @@ def draw_row(ax: Axes, y: int, row: Any, span: tuple[float, float]) -> None:
     An arrow marks an interval that extends beyond the panel.
     """
     edges = [y - 0.42, y + 0.42]
-    ax.fill_betweenx(edges, max(row.least, span[0]), min(row.most, span[1]), color="0.93", linewidth=0, zorder=0)
-    for threshold in filter(math.isfinite, (row.least, row.most)):
+    ax.fill_betweenx(edges, max(row.above, span[0]), min(row.below, span[1]), color="0.93", linewidth=0, zorder=0)
+    for threshold in filter(math.isfinite, (row.above, row.below)):
         ax.plot([threshold] * 2, edges, **DASHED)
     color, marker = LOOKS[row.verdict]
     ax.plot([max(row.low, span[0]), min(row.high, span[1])], [y, y], color=color, linewidth=1.3)
     for edge, arrow, leaves in ((span[0], "<", row.low < span[0]), (span[1], ">", row.high > span[1])):
         if leaves:
             ax.plot(edge, y, arrow, color=color, markersize=4, clip_on=False)
-    look = {"markerfacecolor": "white"} if row.in_part else {"markeredgecolor": "white", "markeredgewidth": 0.4}
-    ax.plot(row.effect, y, marker, color=color, markersize=4.5, **look)
-    text = (
-        row.verdict if math.isnan(row.effect) else claims.format_interval(row.effect, row.low, row.high, row.threshold)
-    )
-    _write_beside(ax, y, text, claims.format_interval(row.printed_effect, math.nan, math.nan))
+    ax.plot(row.effect, y, marker, color=color, markersize=4.5, markeredgecolor="white", markeredgewidth=0.4)
+    ours = claims.format_interval(row.effect, row.low, row.high, (row.above, row.below))
+    _write_beside(ax, y, ours, claims.format_interval(row.printed_effect))
 
 
 def _write_beside(ax: Axes, y: float, ours: str, theirs: str, **look: Any) -> None:
@@ -145,7 +118,7 @@ def find_x_limits(rows: pd.DataFrame, log: bool) -> tuple[float, float]:
     Intervals are included up to half of that range on either side, so that a very long one does not compress the rest.
     """
     scale = math.log if log else float
-    points = [scale(x) for column in ("effect", "least", "most") for x in rows[column] if math.isfinite(x)]
+    points = [scale(x) for column in ("effect", "above", "below") for x in rows[column] if math.isfinite(x)]
     reach = max(max(points) - min(points), 0.2)
     whole = [scale(x) for column in ("low", "high") for x in rows[column].dropna() if not log or x > 0]
     left = max(min([*points, *whole]), min(points) - 0.5 * reach) - 0.08 * reach

@@ -15,7 +15,7 @@ from unlocked.vision.data import DATASETS
 
 @dataclass(frozen=True)
 class Context:
-    """Everything that the function of a figure or table receives: its texts, its runs, and settings of the scale."""
+    """Everything that the function of a figure or table receives: its texts and its runs."""
 
     name: str  # e.g. acid_figure_5
     title: str
@@ -23,12 +23,10 @@ class Context:
     scale: str
     frames: Frames
     seeds: tuple[int, ...] = ()
-    settings: Any = None  # the scale's values for the item's paper
     claims: Mapping[str, Any] = field(default_factory=dict)  # the plan's claims, for items that test them
     planned: int = 0  # number of runs that the item needs
     rates: str = "the scale's own"  # how the learning rates were chosen
     label: str | None = None  # the paper's number, e.g. "Figure 5", with which the title begins
-    numbers: pd.DataFrame | None = None  # from the item's CSV file, if its runs have no histories any more
     cells: tuple[TableCell, ...] = ()  # the published cells that the item shows, each with our runs
     source: str = ""  # the edition of the paper that the cells are from, and how it was read
     unfinished: Mapping[str, str] = field(default_factory=dict)  # how far such runs have come, by id

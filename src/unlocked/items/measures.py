@@ -54,39 +54,6 @@ def consensus(frames: Frames) -> pd.Series:
     return training.where(frames.runs["study"] == "training", mean_of_second_half(frames, "consensus_distance"))
 
 
-def geometric_mean(frames: Frames, metric: str) -> pd.Series:
-    """Return the geometric mean over all indices of a positive metric's last values.
-
-    Unlike in an arithmetic mean, large values do not outweigh small ones.
-    """
-    return np.exp(np.log(frames.last(metric)).mean(axis=1)).reindex(frames.runs.index)
-
-
-def mean(frames: Frames, metric: str) -> pd.Series:
-    """Return the mean over all indices of a metric's last values."""
-    return frames.last(metric).mean(axis=1).reindex(frames.runs.index)
-
-
-def lowest_loss(frames: Frames) -> pd.Series:
-    """Return the lowest training loss of the workers in each run."""
-    return frames.rows("train_loss").groupby("run")["value"].min().reindex(frames.runs.index)
-
-
-def time_to_loss(frames: Frames, loss: float) -> pd.Series:
-    """Return the virtual time at which the workers' training loss first falls to `loss`.
-
-    It is interpolated between evaluations, and infinite if the loss is never reached.
-    """
-    times = {}
-    for run, rows in frames.rows("train_loss").groupby("run"):
-        time = rows["virtual_time"].to_numpy()
-        value = rows["value"].to_numpy()
-        first = int(np.argmax(value <= loss))
-        ends = [first, max(0, first - 1)]
-        times[run] = np.interp(loss, value[ends], time[ends]) if value[first] <= loss else np.inf
-    return pd.Series(times, index=frames.runs.index, dtype=float)
-
-
 def fit_exponent(x: pd.Series, y: pd.Series) -> float:
     """Return the least-squares slope of log(y) against log(x)."""
     return float(np.polyfit(np.log(np.asarray(x, float)), np.log(np.asarray(y, float)), 1)[0])

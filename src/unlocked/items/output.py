@@ -50,29 +50,19 @@ def drawn_from(measure: Measure) -> Callable[[Draw], Callable[[Context], Figure 
     """Split the function of a figure or table into two steps.
 
     First, `measure` computes the numbers from the runs. Then the decorated function draws the figure, or makes the
-    table, from these numbers alone. So the item can be drawn again from its CSV file, without the runs.
+    table, from these numbers alone. They are what its CSV file holds.
     """
 
     def of_two_steps(draw: Draw) -> Callable[[Context], Figure | Table]:
         @functools.wraps(draw)
         def build(context: Context) -> Figure | Table:
-            numbers = measure(context) if context.numbers is None else context.numbers
+            numbers = measure(context)
             drawn = draw(numbers, context)
             return replace(drawn, numbers=numbers) if isinstance(drawn, Table) else Figure(drawn, numbers)
 
         return build
 
     return of_two_steps
-
-
-def can_draw_from_csv(function: object) -> bool:
-    """Return whether an item's function was made with `drawn_from`."""
-    return hasattr(function, "__wrapped__")
-
-
-def read_numbers(path: Path) -> pd.DataFrame:
-    """Read an item's numbers from its CSV file. `save` would write the same file from them."""
-    return pd.read_csv(path, keep_default_na=False, na_values=[""])
 
 
 def save(item: Figure | Table, stem: Path, context: Context) -> list[Path]:

@@ -295,6 +295,12 @@ class Run(Settings):
         """Return the part of the run's step that cannot be compiled, in words; empty if there is none."""
         return ""
 
+    def with_seed(self, seed: int) -> Self:
+        """Return a copy of a run whose id has not been read, with another seed. Far faster than building it anew."""
+        run = copy.copy(self)
+        vars(run)["seed"] = seed
+        return run
+
     def with_local_data(self, legacy: bool = False) -> Self:
         """Return a copy of the run that computes epochs and cost from the images found on disk.
 
@@ -335,10 +341,15 @@ class Run(Settings):
         """Return the registered plugins (guesses, models, graphs and so on) that this run uses."""
         return [*registry.list_entries(self.get)]
 
+    def find_edits(self) -> dict[str, str]:
+        """Return the files that the run imports and that the user has edited, with their checksums."""
+        modules = type(self).__module__, self.trainer.rpartition(".")[0], self.launcher
+        return revision.select_edits(*filter(None, modules))
+
     @functools.cached_property
     def code(self) -> str:
         """The name of the code that decides the run's results, see `revision`."""
-        return revision.name_code(self.paper, self.get, [*map(digest_entry, self.list_plugins())])
+        return revision.name_code(self.paper, self.get, self.find_edits(), [*map(digest_entry, self.list_plugins())])
 
     @functools.cached_property
     def id(self) -> str:
@@ -361,96 +372,18 @@ def choose_compiling(run: Run) -> bool:
 
 
 @dataclass(frozen=True)
-class PilotRegime(Settings):
-    """How the stored learning rates of one training setup were chosen."""
-
-    seeds: int = setting(1, "how many of `pilot_seeds` were used", least=1)
-    methods: tuple[str, ...] = setting((), "methods that have their own learning rate in this setup; empty: all")
-    rates: tuple[float, ...] = setting((), "rates that were tried first; empty: `pilot.rates`", above=0, most=1e6)
-
-
-@dataclass(frozen=True)
-class PilotSettings(Settings):
-    """Which runs get which of the learning rates in `configs/pilot/<scale>.yaml`."""
-
-    regimes: dict[str, Any] = setting(
-        None, "training setups with stored learning rates; a run uses the first that matches", empty=dict
-    )
-    by: tuple[str, ...] = setting((), "settings in which a run must agree with such a setup to match it")
-    methods: dict[str, Any] = setting(
-        None, "settings of each method with a stored rate; a run uses the first that matches", empty=dict
-    )
-    rates: tuple[float, ...] = setting((), "rates that were tried first", above=0, most=1e6)
-
-
-@dataclass(frozen=True)
-class Thinning(Settings):
-    """A limit on the seeds with which some of a paper's experiments are run."""
-
-    when: dict[str, Any] = setting(
-        None, "the experiments, by their settings in the paper or their `item`; a list has alternatives", empty=dict
-    )
-    seeds: int = setting(0, "the most seeds that they get; 0: they are not run", least=0, most=MOST)
-
-
-@dataclass(frozen=True)
-class Recipe(Settings):
-    """Settings that a paper or a scale gives to some of its runs."""
-
-    when: dict[str, Any] = setting(None, "the runs, by their settings; a list has alternatives", empty=dict)
-    use: dict[str, Any] = setting(None, "the settings that they get", empty=dict)
-    switch: str = setting("", "a setting of the scale that turns it on, for grids that name none of these settings")
-
-
-@dataclass(frozen=True)
-class PaperScale(Settings):
-    """A scale's settings for one paper.
-
-    Each paper's subclass adds more. In `items.yaml` they are available as `${scale.<paper>.<key>}`.
-    """
-
-    tabulates_other_runs: ClassVar[bool] = False  # whether the paper's tables give rows to runs that it lacks
-    about: str = setting("", "description for reports on this paper; empty: that of the scale")
-    training: dict[str, Any] = setting(None, "run settings that differ from the paper's", empty=dict)
-    items: dict[str, Any] = setting(None, "changes to single figures and tables at this scale", empty=dict)
-    claims: dict[str, Any] = setting(None, "changes to single claims at this scale", empty=dict)
-    regimes: dict[str, Any] = setting(
-        None, "named training setups (groups of run settings) for figures, tables and claims", empty=dict
-    )
-    pilot: PilotSettings = setting(PilotSettings(), "which runs get which stored learning rate")
-    recipes: bool = setting(
-        False, "whether each method and data set gets the paper's own settings, from `configs/<paper>/recipes.yaml`"
-    )
-    adjustments: tuple[Recipe, ...] = setting(
-        (), "run settings that only some runs get, after `training`, as a list of `{when: settings, use: settings}`"
-    )
-    thinning: tuple[Thinning, ...] = setting(
-        (), "which of the paper's experiments get fewer seeds or none, as a list of `{when: settings, seeds: number}`"
-    )
-    _: KW_ONLY
-    warning: str = setting("", "what plans and the workflow say before this paper's runs are trained")
-
-    def translate(self, experiment: Mapping[str, Any]) -> dict[str, Any] | None:
-        """Return the settings that stand for one of the paper's experiments at this scale, or None if none do.
-
-        By default, the scale's data set stands for whichever the paper used.
-        """
-        return {key: value for key, value in experiment.items() if key != "data.name"}
-
-
-@dataclass(frozen=True)
 class Paper:
-    """A paper: its names, its kinds of run, and the settings that a scale can have for it."""
+    """A paper: its names and its kinds of run."""
 
     key: str
     short: str
     title: str
     venue: str
-    scale: type[PaperScale]
     kinds: tuple[type[Run], ...]
     kind_of: Callable[[Mapping[str, Any]], type[Run]]  # finds the kind for settings keyed by dotted name
     data: tuple[str, ...] = ()  # names of the data sets that it trains on
     source: str = ""  # the edition that `configs/<key>/cells.csv` is from, and how it was read
+    tabulates_other_runs: bool = False  # whether its tables give rows to runs that stand for none of its cells
     momentum_key: str = "m"  # under which the states of its trainings hold the optimiser's momentum
 
 

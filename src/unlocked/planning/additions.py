@@ -10,10 +10,12 @@ from typing import Any
 
 from unlocked import registry
 from unlocked.errors import SettingError
+from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config
 from unlocked.planning.item import Addition, Planned
-from unlocked.planning.selection import parse_words, select_cells
+from unlocked.planning.selection import select_cells
+from unlocked.planning.words import parse_words
 from unlocked.settings import flatten, list_dotted_names, prefixing_errors
 
 _EXAMPLE = "'acid_table_4 method=acid graph=ring with strength=0.25'"
@@ -62,12 +64,11 @@ def refuse_unpaired(changes: Mapping[str, Any]) -> None:
 
 
 def change_run(plan: Planned, run: Run, changes: Mapping[str, Any]) -> Run:
-    """Return a run with some changes. Settings that only its new kind has are the scale's."""
-    factory = plan.factories[run.paper]
+    """Return a run with some changes. Settings that only its new kind has are those of the sheet."""
     kept = flatten(run.settings())
     if "space" in changes:  # the run has derived this from its own space
         kept.pop("averaged", None)
-    kind = factory.paper.kind_of(factory.shared | kept | dict(changes))
-    settings = factory.shared | factory.find_recipe(kind, factory.shared | kept | dict(changes)) | kept
+    settings = plan.find_shared_settings(run.paper) | kept
+    kind = PAPERS[run.paper].kind_of(settings | dict(changes))
     settings = {key: value for key, value in settings.items() if key in list_dotted_names(kind)}
     return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()

@@ -6,7 +6,7 @@ from unlocked._utils.units import format_fraction, join_words
 from unlocked.items.networks import describe_network
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Data, Run
-from unlocked.planning.config import Scale, load_scale
+from unlocked.planning.sheet import Scale
 from unlocked.vision import networks
 from unlocked.vision.data import DATASETS
 
@@ -38,7 +38,7 @@ def compare_settings(paper: str, paper_setting: str, runs: Sequence[Run], scale:
     runs = [run for run in runs if run.data_set is not None]
     if not runs:
         return f"The paper's setting: {paper_setting}."
-    if _trains_as_the_paper(scale, paper) and _list_data_names(runs) <= {*PAPERS[paper].data}:
+    if trains_as_the_paper(scale, paper) and _list_data_names(runs) <= {*PAPERS[paper].data}:
         return f"In the paper's setting: {paper_setting}."
     nets = [net for run in runs if (net := run.network)]
     titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
@@ -56,14 +56,9 @@ def note_left_out(count: int) -> str:
     return f"Not run at this scale: {count} of the paper's experiments." if count else ""
 
 
-def _trains_as_the_paper(scale: Scale, paper: str) -> bool:
+def trains_as_the_paper(scale: Scale, paper: str) -> bool:
     """Return whether a scale's trainings have the settings of the scale `paper`."""
-    ours = scale.papers[paper]
-    if not ours.recipes or ours.training.keys() - {"runtime"}:
-        return False
-    full_size = load_scale("paper").papers[paper]
-    is_adjusted = ours.adjustments and ours.adjustments != full_size.adjustments
-    return not is_adjusted and all(ours.get(name) == full_size.get(name) for name in ("large", "data_sets"))
+    return scale.source == "paper" and all(key.startswith("runtime.") for key in scale.columns[paper])
 
 
 def _list_data_names(runs: Iterable[Run]) -> set[str]:

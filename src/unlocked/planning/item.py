@@ -4,12 +4,12 @@ import itertools
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from unlocked.items.cell import TableCell
 from unlocked.papers.run import Run
-from unlocked.planning.config import RunFactory, Scale
 from unlocked.planning.schema import SUFFIXES, ItemConfig
+from unlocked.planning.sheet import Scale
 
 
 @dataclass(frozen=True)
@@ -35,6 +35,8 @@ class Item:
     left_out: int = 0  # how many of its `experiments` the scale does not run
     curves: tuple[TableCell, ...] = ()  # these experiments, as cells without a published value
     additions: tuple[Addition, ...] = ()  # by the setting `compare`; their runs are among `runs`
+    optional: tuple[str, ...] = ()  # runs beside those of its experiments that it shows if they are there
+    on_request: bool = False  # whether it is built only if it is named as a target
 
     def without_additions(self) -> Item:
         """Return the item as it is without the setting `compare`."""
@@ -50,7 +52,9 @@ class Item:
     @property
     def possible_runs(self) -> tuple[str, ...]:
         """The ids of all runs that it can show, in the paper's order."""
-        return tuple(dict.fromkeys(itertools.chain(*(cell.possible for cell in self.experiments), self.runs)))
+        return tuple(
+            dict.fromkeys(itertools.chain(*(cell.possible for cell in self.experiments), self.optional, self.runs))
+        )
 
     def showing(self, runs: Container[str]) -> Item:
         """Return a copy of the item that shows only those of its possible runs that are in `runs`."""
@@ -92,4 +96,5 @@ class Planned(Protocol):
     overrides: tuple[str, ...]
     items: dict[str, Item]
     possible_runs: dict[str, Run]
-    factories: dict[str, RunFactory]
+
+    def find_shared_settings(self, paper: str) -> dict[str, Any]: ...

@@ -1,7 +1,7 @@
 """Lists the runs that the figures and tables of a scale need, each run once. The Snakefile reads everything from here.
 
-Every cell and curve of the papers has its possible runs, one per seed. A plan holds those that the scale trains by
-default, and `Plan.including` adds others that were asked for or are found on disk.
+Each row of the scale's sheets gives the cells and curves that it names their possible runs, one per seed. A plan holds
+those of the column `seeds`, and `Plan.including` adds others that were asked for or are found on disk.
 
 Does not import torch, because Snakemake imports this module at every start.
 """
@@ -9,58 +9,44 @@ Does not import torch, because Snakemake imports this module at every start.
 import copy
 import functools
 import re
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
-from unlocked._utils import paths
-from unlocked._utils.console import say
-from unlocked.errors import SettingError, choose
+from unlocked.errors import DataError, SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import captions, chosen_rates, config, migrations, published, shipped_files
+from unlocked.planning import captions, config, migrations, published
 from unlocked.planning.additions import plan_additions
-from unlocked.planning.config import CONFIGS, RunFactory, Scale, list_runtime_names, read_yaml
+from unlocked.planning.config import CONFIGS, list_runtime_names, read_yaml
 from unlocked.planning.item import Item as Item
-from unlocked.planning.schema import ClaimConfig, ItemConfig, Need, Part, as_list, expand_grid
-from unlocked.planning.selection import parse_words
+from unlocked.planning.schema import ClaimConfig, ItemConfig, Pair, Part, expand_grid
+from unlocked.planning.sheet import Row, load_scale
 from unlocked.planning.study import Study, plan_study, read_study
+from unlocked.planning.words import parse_words
 from unlocked.plugins import load_plugins
-from unlocked.settings import build, flatten, list_dotted_names, prefixing_errors
+from unlocked.settings import build, list_dotted_names, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
-CLAIM_VALUE = re.compile(r"\$\{claim\.(\w+)\}")
-_Point = dict[str, Any]  # the settings in which a run differs from the scale's `training`
-Resolver = Callable[[Mapping[str, Any]], dict[str, Any]]  # `config.build_resolver`
+NO_ROW = "the sheet has no row for it"
 
 
 @dataclass(frozen=True)
 class Claim:
-    """A claim and the runs on which it is tested."""
+    """A claim, and the pairs of cells or curves that each of its parts compares."""
 
     id: str
     config: ClaimConfig
     parts: Mapping[str, Part]
-    runs: Mapping[str, Run]
-    more_seeds: Sequence[int] = ()  # count only once all their runs are recorded
-    cells: Sequence[TableCell] = ()  # all that its paper prints
-    scale_seeds: Sequence[int] = ()  # the claim's own runs can have more or fewer
+    pairs: Mapping[str, Sequence[Pair]]
+    is_judged: bool = True  # false at a scale that is too small for verdicts
+    has_papers_setting: bool = False
 
-
-def _insert_values(entry: Any, values: Mapping[str, Any]) -> Any:
-    """Return a claim's entry, or a piece of it, with each `${claim.<name>}` replaced by that value."""
-    if isinstance(entry, Mapping):
-        return {key: _insert_values(piece, values) for key, piece in entry.items()}
-    if isinstance(entry, list):
-        return [_insert_values(piece, values) for piece in entry]
-    if not isinstance(entry, str):
-        return entry
-    if whole := CLAIM_VALUE.fullmatch(entry):
-        return values[choose("values", whole[1], values)]
-    return CLAIM_VALUE.sub(lambda match: str(values[choose("values", match[1], values)]), entry)
+    @property
+    def cells(self) -> list[TableCell]:
+        return [cell for pairs in self.pairs.values() for pair in pairs for cell in pair]
 
 
 def _choose_item(name: str, names: Iterable[str]) -> str:
@@ -68,10 +54,15 @@ def _choose_item(name: str, names: Iterable[str]) -> str:
     return choose("item", name, names)
 
 
+def _has_trainings(entry: Mapping[str, Any]) -> bool:
+    """Return whether an entry of `items.yaml` shows runs of its own: those have panels in W&B's report."""
+    return "panels" in entry and "cells_of" not in entry
+
+
 class Plan:
     """All figures, tables, claims and runs of a scale, or only the items in `only` with the runs that they need.
 
-    `overrides` are changes to the scale file (`key=value`), `runtime` says how runs are executed. With the file of a
+    `overrides` are changes to the sheets (`key=value`), `runtime` says how runs are executed. With the file of a
     `study`, the plan holds the runs of this study, and no items.
     """
 
@@ -86,41 +77,162 @@ class Plan:
         self.overrides = tuple(overrides)
         self.runtime = config.join_own_methods(runtime or {})
         load_plugins(self.runtime.get("plugins", ""))
-        self.scale: Scale = config.load_scale(scale, self.overrides)
+        for name in self.runtime:
+            choose("runtime", name, sorted(list_runtime_names(*PAPERS) | list_dotted_names(config.OwnMethods)))
+        self.scale = load_scale(scale, self.overrides)
         self.possible_runs: dict[str, Run] = {}  # also those that are trained only if they are asked for
-        self.items: dict[str, Item] = {}
         self.claims: dict[str, Claim] = {}  # empty unless an item about claims is included
-        self._ids: dict[tuple[Any, ...], str] = {}  # run ids by paper and grid point
-        self.factories = {key: self._build_factory(key) for key in PAPERS}
-        if shipped := self.scale.head.shipped:
-            choose(
-                "shipped", shipped, sorted(path.parent.name for path in paths.FIGURES.glob(f"*/{shipped_files.TABLE}"))
-            )
-        entries = {group: read_yaml(CONFIGS / group / "items.yaml") for group in (*PAPERS, CLAIMS)}
-        self._refuse_unknown_items(entries)
-        for paper in PAPERS:
-            self._check_thinning(paper, entries[paper])
-        item_names = [f"{group}_{key}" for group, of_group in entries.items() for key in of_group]
+        self._entries = {
+            f"{group}_{key}": (group, str(key), entry)
+            for group in (*PAPERS, CLAIMS)
+            for key, entry in read_yaml(CONFIGS / group / "items.yaml").items()
+        }
+        self._rows = self._sort_rows()
+        self._runs_of_row: dict[str, dict[int, str]] = {}
+        self._planned: dict[str, Item] = {}
         self.study: Study | None = None
         if study:
             file = read_study(study)
-            self._add_items(entries, [choose("study.like", parse_words(file.like)[0][0], item_names)])
+            only = [choose("study.like", parse_words(file.like)[0][0], self._entries)]
+        chosen = self._entries.keys() if only is None else {_choose_item(name, self._entries) for name in only}
+        self.items = {name: self._get_item(name) for name in self._entries if name in chosen}
+        if study:
             self.study = plan_study(self, study, file)
             self.items = {}
             self.runs = self.possible_runs = self.study.runs
             return
-        self._add_items(entries, item_names if only is None else [_choose_item(name, item_names) for name in only])
-        self._add_comparisons(item_names)
+        self._add_comparisons([*self._entries])
         self.runs = self._collect_runs()
-        if only is None:
-            self._note_idle_settings()
 
-    def _add_items(self, entries: Mapping[str, Mapping[str, Any]], names: Container[str]) -> None:
-        """Add the named items and their runs. `entries` are the files `items.yaml` by group."""
-        resolve = config.build_resolver(self.scale)
-        for group, of_group in entries.items():
-            if chosen := [key for key in of_group if f"{group}_{key}" in names]:
-                self._read_items(group, of_group, chosen, resolve)
+    def _sort_rows(self) -> dict[str, list[tuple[Row, Mapping[str, Any]]]]:
+        """Return the rows that name each item or paper, each with the settings of the cells that it stands for."""
+        rows: dict[str, list[tuple[Row, Mapping[str, Any]]]] = {name: [] for name in (*self._entries, *PAPERS)}
+        shown = [*PAPERS, *(name for name, (*_, entry) in self._entries.items() if _has_trainings(entry))]
+        for row in self.scale.rows:
+            for name, wanted in row.cells:
+                try:
+                    rows[choose("cells", name, shown)].append((row, wanted))
+                except SettingError as error:
+                    raise DataError(f"{row.place}: {error}") from None
+        return rows
+
+    def _list_shared(self, paper: str) -> dict[str, Any]:
+        """Return the settings that the call gives to all runs of a paper."""
+        runtime = {f"runtime.{key}": value for key, value in self.runtime.items() if key in list_runtime_names(paper)}
+        return {**self.scale.columns[paper], **runtime, "scale": self.scale.name}
+
+    def find_shared_settings(self, paper: str) -> dict[str, Any]:
+        """Return the settings in which all rows of the paper's tables agree, as far as their kinds have them."""
+        base = config.read_training(paper)
+        rows = [row.settings for row in self.scale.rows if any(f"{paper}_table" in name for name, _ in row.cells)]
+        names = [list_dotted_names(PAPERS[paper].kind_of({**base, **row})) for row in rows]
+        agreed = {}
+        for key, value in {key: value for row in rows for key, value in row.items()}.items():
+            if all(key in row and row[key] == value for row, own in zip(rows, names, strict=True) if key in own):
+                agreed[key] = value
+        return base | agreed | self._list_shared(paper)
+
+    def _add_runs(self, row: Row) -> dict[int, str]:
+        """Add the runs of a row, and return their ids by seed."""
+        if row.place not in self._runs_of_row:
+            try:
+                first = config.complete_run(row.paper, row.settings, self._list_shared(row.paper))
+            except SettingError as error:
+                if error.setting in self._list_shared(row.paper):
+                    raise
+                raise SettingError(f"{row.place}: {error.setting}", error.value, error.right) from None
+            runs = {seed: first.with_seed(seed).with_local_data() for seed in sorted(row.seeds + row.more_seeds)}
+            self._runs_of_row[row.place] = {
+                seed: self.possible_runs.setdefault(run.id, run).id for seed, run in runs.items()
+            }
+        return self._runs_of_row[row.place]
+
+    def _list_runs(self, rows: Iterable[Row]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return the runs of some rows that are trained by default, and all of them."""
+        runs = [(name, seed in row.seeds) for row in rows for seed, name in self._add_runs(row).items()]
+        return tuple({name: None for name, is_default in runs if is_default}), tuple(dict(runs))
+
+    def _get_item(self, name: str) -> Item:
+        if name not in self._planned:
+            group, key, values = self._entries[name]
+            with prefixing_errors(f"configs/{group}/items.yaml: {key}"):
+                item = Item(group, key, build(ItemConfig, values), ())
+            if group == CLAIMS:
+                self._planned[name] = self._plan_verdicts(item)
+            elif item.config.cells_of:
+                cells = [cell for table in item.config.cells_of for cell in self._get_item(f"{group}_{table}").cells]
+                runs = dict.fromkeys(run for cell in cells for run in cell.runs)
+                self._planned[name] = replace(item, runs=tuple(runs), cells=tuple(cells))
+            else:
+                self._planned[name] = self._plan_item(item, _has_trainings(values))
+        return self._planned[name]
+
+    def _plan_item(self, item: Item, has_trainings: bool) -> Item:
+        """Return an item with the runs of its rows. One of ours whose rows have no `seeds` is built on request."""
+        cells = [cell for cell in published.read_cells(item.paper) if cell.item == item.id]
+        if not has_trainings:
+            return replace(item, cells=tuple(cells))
+        points = (point for grid in item.config.experiments for point in expand_grid(grid))
+        curves = [TableCell(item.id, point, "accuracy", "") for point in points]
+        rows = self._match_rows(item, [*curves, *cells])
+        filled = [self._fill_cell(cell, rows.get(index)) for index, cell in enumerate([*curves, *cells])]
+        default, others = self._list_runs(row for row, wanted in self._rows[item.name] if not wanted)
+        item = replace(item, curves=tuple(filled[: len(curves)]), cells=tuple(filled[len(curves) :]), optional=others)
+        runs = {*default, *(name for cell in filled for name in cell.runs)}
+        if runs or item.config.label:
+            return item.showing(runs)
+        return replace(item.showing({*item.possible_runs}), on_request=True)
+
+    def _match_rows(self, item: Item, cells: Sequence[TableCell]) -> dict[int, Row]:
+        """Return the row of each cell that has one, by the cell's position."""
+        rows: dict[int, Row] = {}
+        for row, wanted in self._rows[item.name]:
+            positions = [index for index, cell in enumerate(cells) if wanted and matches(cell.settings, wanted)]
+            takes_others = (
+                not item.config.label or item.config.kind == "figure" or PAPERS[item.paper].tabulates_other_runs
+            )
+            if not positions and (wanted or not takes_others):
+                raise DataError(f"{row.place}: cells selects nothing of {item.name}: `unlocked cells` lists its cells")
+            for index in positions:
+                if (other := rows.setdefault(index, row)) is not row:
+                    raise DataError(f"{row.place}: cells selects one of {item.name} that has a row: {other.place}")
+        return rows
+
+    def _fill_cell(self, cell: TableCell, row: Row | None) -> TableCell:
+        """Return a cell with the runs of its row, or with the reason why it cannot be trained."""
+        if row is None:
+            return replace(cell, refusal=NO_ROW)
+        try:
+            runs, possible = self._list_runs([row])
+        except SettingError as error:
+            if row.seeds or not self.scale.columns[row.paper]:
+                raise
+            return replace(cell, refusal=str(error))
+        return replace(cell, runs=runs, possible=possible)
+
+    def _plan_verdicts(self, item: Item) -> Item:
+        """Return an item about claims, with the runs of their cells, and of the rows that name only a paper."""
+        entries = read_yaml(CONFIGS / "claims.yaml")
+        self.claims = self.claims or {key: self._plan_claim(key, entry) for key, entry in entries.items()}
+        cells = [cell for claim in self.claims.values() for cell in claim.cells]
+        default, others = self._list_runs(row for paper in PAPERS for row, _ in self._rows[paper])
+        possible = dict.fromkeys([*(name for cell in cells for name in cell.possible), *others])
+        return replace(item, optional=tuple(possible)).showing(
+            {*default, *(name for cell in cells for name in cell.runs)}
+        )
+
+    def _plan_claim(self, key: str, entry: Mapping[str, Any]) -> Claim:
+        with prefixing_errors(f"configs/claims.yaml: {key}"):
+            claim = build(ClaimConfig, entry)
+            parts = {name: build(Part, values) for name, values in claim.parts.items()}
+        pairs = {}
+        for name, part in parts.items():
+            items = (self._get_item(f"{claim.paper}_{item}") for item in part.cells.get("item", ()))
+            pairs[name] = part.find_pairs(part.select(cell for item in items for cell in item.experiments))
+            if part.cells and not pairs[name]:
+                raise SettingError(f"configs/claims.yaml: {key}.{name}.cells", part.cells, "must have pairs to compare")
+        is_papers = captions.trains_as_the_paper(self.scale, claim.paper)
+        return Claim(key, claim, parts, pairs, self.scale.texts.judges_claims, is_papers)
 
     def _add_comparisons(self, item_names: list[str]) -> None:
         for name, addition in [*plan_additions(self, self.runtime.get("compare", ""), item_names)]:
@@ -149,251 +261,6 @@ class Plan:
         plan.runs = plan._collect_runs()
         return plan
 
-    def _note_idle_settings(self) -> None:
-        """Print which user-defined `training` settings have no effect, because items set other values."""
-        changed = flatten(config.from_dotlist(self.overrides))
-        if self.scale.name not in config.SCALES:
-            in_file = {paper: {"training": scale.training} for paper, scale in self.scale.papers.items()}
-            changed = flatten(in_file) | changed
-        for key, value in changed.items():
-            paper, _, name = key.partition(".training.")
-            runs = (run for run in self.runs.values() if run.paper == paper)
-            if (
-                name
-                and not name.startswith("runtime.")
-                and all(flatten(run.identity()).get(name) != value for run in runs)
-            ):
-                say(f"{key} = {value!r} has no effect: every figure and table sets it itself")
-
-    def _add_tried_runs(self, paper: str, patterns: Sequence[str]) -> list[str]:
-        """Add the runs that chose the stored learning rates whose names match a pattern, and return their ids."""
-        rates = [rate for rate in self.scale.rates[paper] if any(fnmatchcase(rate.name, like) for like in patterns)]
-        return [
-            self._add_run(paper, point) for rate in rates for point in rate.list_points(self.scale.head.pilot_seeds)
-        ]
-
-    def _build_factory(self, paper: str) -> RunFactory:
-        """Return the factory of a paper's runs. Invalid shared settings are refused even if nothing is trained."""
-        base = RunFactory(PAPERS[paper], self.scale, self._select_runtime(paper))
-        with prefixing_errors(f"{paper}.training"):
-            base.run({})
-        return base
-
-    def _select_runtime(self, paper: str) -> dict[str, Any]:
-        """Return the `runtime` settings that runs of this paper have. Refuse one that no paper has."""
-        for name in self.runtime:
-            choose("runtime", name, sorted(list_runtime_names(*PAPERS) | list_dotted_names(config.OwnMethods)))
-        return {name: value for name, value in self.runtime.items() if name in list_runtime_names(paper)}
-
-    def _refuse_unknown_items(self, entries: Mapping[str, Mapping[str, Any]]) -> None:
-        """Raise `SettingError` if the scale changes an item that does not exist."""
-        for paper, paper_scale in self.scale.papers.items():
-            for key in paper_scale.items:
-                choose(f"{paper}.items", key, entries[paper])
-
-    def _check_thinning(self, paper: str, entries: Mapping[str, Any]) -> None:
-        """Raise `SettingError` if the scale thins experiments by a setting or a value that none of them has."""
-        if not (rules := self.scale.papers[paper].thinning):
-            return
-        grids = [grid for entry in entries.values() for grid in entry.get("experiments", ())]
-        values_by_key: dict[str, set[str]] = {"item": {*entries}}
-        for settings in (*(cell.settings for cell in published.read_cells(paper)), *grids):
-            for key, value in settings.items():
-                values_by_key.setdefault(key, {"None"}).update(map(str, as_list(value)))
-        with prefixing_errors(f"{paper}.thinning"):
-            for key, value in (pair for rule in rules for pair in flatten(rule.when).items()):
-                allowed = sorted(values_by_key[choose("when", key, values_by_key)])
-                for alternative in as_list(value):
-                    choose(key, f"{alternative:g}" if isinstance(alternative, float) else str(alternative), allowed)
-
-    def _read_items(self, group: str, entries: Mapping[str, Any], chosen: Iterable[str], resolve: Resolver) -> None:
-        """Add the `chosen` items among the `entries` of a group's `items.yaml`, and their runs."""
-        changes = self.scale.papers[group].items if group in PAPERS else {}
-        shared = self._read_claims(resolve) if group == CLAIMS else []
-
-        @functools.cache
-        def read_item(key: str) -> Item:
-            entry = resolve({key: {**entries[key], **changes.get(key, {})}})[str(key)]
-            with prefixing_errors(f"configs/{group}/items.yaml: {key}"):
-                item = self._plan_item(group, str(key), build(ItemConfig, entry), "needs" in entries[key])
-                tables = [read_item(choose("cells_of", name, entries)) for name in item.config.cells_of]
-            cells = [cell for table in tables for cell in table.cells]
-            runs = dict.fromkeys([*shared, *item.runs, *(name for cell in cells for name in cell.runs)])
-            return replace(item, runs=tuple(runs), cells=(*item.cells, *cells))
-
-        self.items |= {f"{group}_{key}": read_item(key) for key in chosen}
-
-    def _plan_item(self, group: str, key: str, entry: ItemConfig, has_grids: bool) -> Item:
-        """Add the runs of an item and return it.
-
-        Its cells and curves are looked up among the runs of its `needs`. A missing one copies the most similar of
-        these runs if `items.yaml` itself has `needs` (`has_grids`); otherwise the scale translates its settings.
-        A table without `needs` is trained only if all its cells are accuracies, and else computes them.
-        """
-        seeds = self.scale.seeds[: entry.seeds]
-        if entry.pilot and (tried := self._add_tried_runs(group, entry.pilot)):
-            return Item(group, key, entry, tuple(dict.fromkeys(tried)))
-        points = (
-            grid_point
-            for need in entry.needs
-            for grid_point in need.points(seeds, self.scale.papers[group], entry.regimes)
-        )
-        needed = {self._add_run(group, point): point for point in points}
-        cells = [cell for cell in published.read_cells(group) if cell.item == key]
-        curves = [
-            TableCell(key, grid_point, "accuracy", "") for grid in entry.experiments for grid_point in expand_grid(grid)
-        ]
-        if not (cells or curves) or not (needed or all(cell.metric == "accuracy" for cell in cells)):
-            return Item(group, key, entry, tuple(needed), tuple(cells))
-        matched = self._match_cells(group, [*curves, *cells], needed)
-        others = sorted(needed.keys() - {name for cell in matched for name in cell.runs})
-        if others and not curves and not self.scale.papers[group].tabulates_other_runs:
-            right = f'is in no cell of this table; to add a row: --config compare="{group}_{key} CELLS with CHANGES"'
-            raise SettingError("needs", others[0], right)
-        if curves and others:
-            matched = [replace(cell, refusal="" if cell.runs else "its figure shows other runs") for cell in matched]
-        else:
-            matched = [self._add_experiment(group, cell, seeds, needed, has_grids) for cell in matched]
-        item = Item(
-            group, key, entry, tuple(needed), tuple(matched[len(curves) :]), curves=tuple(matched[: len(curves)])
-        )
-        return item.showing({*needed, *self._list_default_runs(item)})
-
-    def _match_cells(self, paper: str, cells: Sequence[TableCell], runs: Iterable[str]) -> list[TableCell]:
-        """Return the cells, each with those of the runs that have its settings."""
-        settings = {name: flatten(self.possible_runs[name].identity()) for name in runs}
-        matched = []
-        for cell in cells:
-            wanted = self.scale.papers[paper].translate(cell.settings) if settings else None
-            fitting = tuple(name for name, of_run in settings.items() if wanted is not None and matches(of_run, wanted))
-            matched.append(replace(cell, runs=fitting, possible=fitting))
-        return matched
-
-    def _add_experiment(
-        self, paper: str, cell: TableCell, seeds: Sequence[int], needed: Mapping[str, _Point], has_grids: bool
-    ) -> TableCell:
-        """Return a cell with a possible run for each seed, or with the reason why it cannot be trained."""
-        paper_scale = self.scale.papers[paper]
-        point = paper_scale.translate(cell.settings)
-        if cell.runs:
-            point = needed[cell.runs[0]]
-        elif point is None:  # the scale names nothing that stands for this data set
-            rest = {key: value for key, value in cell.settings.items() if key != "data.name"}
-            point = {**(paper_scale.translate(rest) or {}), "data.name": cell.settings["data.name"]}
-        elif needed and has_grids:
-            point = self._adapt_nearest(paper, point, needed)
-        try:
-            possible = [self._add_run(paper, point | {"seed": seed}) for seed in seeds]
-        except SettingError as error:
-            if not needed and self._count_seeds(paper, cell) != 0:
-                raise
-            return replace(cell, refusal=str(error))
-        return replace(cell, possible=tuple(dict.fromkeys([*possible, *cell.runs])))
-
-    def _adapt_nearest(self, paper: str, wanted: _Point, needed: Mapping[str, _Point]) -> _Point:
-        """Return the grid point of the most similar of the `needed` runs, changed to the `wanted` settings."""
-
-        def measure_similarity(name: str) -> tuple[int, list[bool]]:
-            run = self.possible_runs[name]
-            return len(wanted.keys() & list_dotted_names(type(run))), [
-                run.get(key) == value for key, value in wanted.items()
-            ]
-
-        point = needed[max(needed, key=measure_similarity)] | wanted
-        of_kind = list_dotted_names(PAPERS[paper].kind_of(self.factories[paper].shared | point))
-        return {key: value for key, value in point.items() if key in of_kind}
-
-    def _list_default_runs(self, item: Item) -> Iterator[str]:
-        """Yield the runs of an item's cells and curves that are trained by default, besides its `needs`."""
-        shipped = self._find_shipped(item.paper)
-        if shipped and self._is_unchanged:
-            yield from shipped_files.read_seconds(paths.FIGURES / shipped / shipped_files.TABLE)
-        elif not item.config.needs or (
-            shipped and item.config.needs == _plan_shipped_items(shipped)[item.name].config.needs
-        ):
-            for cell in item.experiments:
-                yield from cell.possible[: self._count_seeds(item.paper, cell)]
-
-    def _find_shipped(self, paper: str) -> str | None:
-        """Return the scale whose shipped runs decide which of a paper's experiments are trained, if there is one."""
-        is_thinned = any(text.startswith(f"{paper}.thinning") for text in self.overrides)
-        return None if is_thinned or self.scale.papers[paper].thinning else self.scale.head.shipped
-
-    @property
-    def _is_unchanged(self) -> bool:
-        """Whether the runs have the ids of the shipped ones."""
-        return self.scale.name == self.scale.head.shipped and not self.overrides and "precision" not in self.runtime
-
-    def _count_seeds(self, paper: str, cell: TableCell) -> int | None:
-        """Return the most seeds with which an experiment is trained by default; None if there is no limit."""
-        paper_scale = self.scale.papers[paper]
-        if paper_scale.translate(cell.settings) is None:
-            return 0
-        if (shipped := self._find_shipped(paper)) and not self._is_unchanged:
-            shipped_cells = _plan_shipped_items(shipped)[f"{paper}_{cell.item}"].experiments
-            same = next((other for other in shipped_cells if other.settings == cell.settings), None)
-            return None if same is None or (same.runs and same.runs == same.possible) else len(same.runs)
-        experiment = {**cell.settings, "item": cell.item}
-        return min(
-            (rule.seeds for rule in paper_scale.thinning if matches(experiment, flatten(rule.when))), default=None
-        )
-
-    def _read_claims(self, resolve: Resolver) -> list[str]:
-        """Fill `claims` and return the ids of the runs that they need."""
-        head = self.scale.head
-        entries = read_yaml(CONFIGS / "claims.yaml")
-        for name in head.undecided:
-            choose("undecided", name, entries)
-        for paper, paper_scale in self.scale.papers.items():
-            of_paper = [key for key, entry in entries.items() if entry["paper"] == paper]
-            entries |= {
-                choose(f"{paper}.claims", key, of_paper): entries[key] | paper_scale.claims[key]
-                for key in paper_scale.claims
-            }
-        for key, entry in entries.items():
-            with prefixing_errors(f"configs/claims.yaml: {key}"):
-                claim = build(ClaimConfig, resolve(_insert_values(entry, entry.get("values") or {})))
-                self.claims[str(key)] = self._plan_claim(str(key), claim)
-        return [name for claim in self.claims.values() for name in claim.runs]
-
-    def _plan_claim(self, key: str, claim: ClaimConfig) -> Claim:
-        """Add the runs of a claim and return it, without limits that are the same as a deciding part at this scale."""
-        head = self.scale.head
-        paper_scale = self.scale.papers[claim.paper]
-        parts = {name: self._build_part(name, part) for name, part in claim.parts.items()}
-        deciding = {part.says for part in parts.values() if not part.limit}
-        parts = {name: part for name, part in parts.items() if not (part.limit and part.says in deciding)}
-        if self.scale.rates[claim.paper]:
-            chosen_rates.check_seeds(head.pilot_seeds, claim.seeds)
-        points = (paper_scale.translate(experiment) for grid in claim.experiments for experiment in expand_grid(grid))
-        needs = [*claim.needs, *(Need(point) for point in points if point is not None)]
-        added = self._add_runs(claim.paper, needs, claim.seeds or head.seeds_of(key), claim.regimes)
-        runs = {name: self.possible_runs[name] for name in added}
-        more_seeds = () if claim.seeds else head.more_seeds
-        if claim.main and not more_seeds:  # so that a budget gets its verdict from the first three
-            more_seeds = (claim.seeds or head.seeds_of_claims)[3:]
-        return Claim(key, claim, parts, runs, more_seeds, published.read_cells(claim.paper), head.seeds)
-
-    def _build_part(self, name: str, entry: Mapping[str, Any]) -> Part:
-        with prefixing_errors(f"parts.{name}"):
-            return build(Part, entry)
-
-    def _add_runs(
-        self, paper: str, needs: Iterable[Need], seeds: Sequence[int], regimes: Sequence[str] = ()
-    ) -> Iterator[str]:
-        for need in needs:
-            for point in need.points(seeds, self.scale.papers[paper], regimes):
-                yield self._add_run(paper, point)
-
-    def _add_run(self, paper: str, point: Mapping[str, Any]) -> str:
-        """Add the run of a grid point if it is new, and return its id."""
-        key = (paper, *sorted((name, str(value)) for name, value in point.items()))
-        if key not in self._ids:
-            run = self.factories[paper].run(point).with_local_data()
-            self._ids[key] = run.id
-            self.possible_runs.setdefault(run.id, run)
-        return self._ids[key]
-
     def item(self, name: str) -> Item:
         """Return the item with this name, e.g. `acid_figure_5`."""
         return self.items[_choose_item(name, self.items)]
@@ -410,12 +277,12 @@ class Plan:
     @property
     def default_items(self) -> dict[str, Item]:
         """The items that the workflow builds if no target is named."""
-        return {name: item for name, item in self.items.items() if not item.config.on_request}
+        return {name: item for name, item in self.items.items() if not item.on_request}
 
     @functools.cached_property
     def default_runs(self) -> dict[str, Run]:
         """All runs but those that only items on request need."""
-        asked = {name for item in self.items.values() if item.config.on_request for name in item.runs}
+        asked = {name for item in self.items.values() if item.on_request for name in item.runs}
         asked -= {name for item in self.default_items.values() for name in item.runs}
         return {name: run for name, run in self.runs.items() if name not in asked}
 
@@ -438,7 +305,12 @@ class Plan:
             first = captions.compare_settings(item.paper, entry.paper_setting.strip(), runs, self.scale)
         else:
             first = captions.describe_training(item.paper, runs)
-        sentences = [first, captions.note_left_out(item.left_out), entry.note, entry.caption]
+        sentences = [
+            first,
+            captions.note_left_out(item.left_out),
+            self.scale.texts.notes.get(item.name, ""),
+            entry.caption,
+        ]
         return re.sub(r"(?<![\d.])(\d+)\.0(?![\d.]\d|\d)", r"\1", " ".join(" ".join(sentences).split()))
 
     def describe(self, paper: str | None = None) -> dict[str, Any]:
@@ -449,7 +321,7 @@ class Plan:
         counted = [cost for name, cost in costs.items() if name in self.default_runs]
         return {
             "scale": self.scale.name,
-            "about": self.scale.about,
+            "about": self.scale.texts.about,
             "items": [
                 {
                     "name": item.name,
@@ -457,7 +329,7 @@ class Plan:
                     "label": item.config.label,
                     "title": item.config.title,
                     "runs": list(item.runs),
-                    "on_request": item.config.on_request,
+                    "on_request": item.on_request,
                 }
                 for item in items
             ],
@@ -466,19 +338,13 @@ class Plan:
                 for name, run in runs.items()
             ],
             "total": {
-                "items": sum(not item.config.on_request for item in items),
+                "items": sum(not item.on_request for item in items),
                 "runs": len(counted),
                 "gradients": sum(cost.gradients for cost in counted),
                 "seconds": round(sum(cost.seconds for cost in counted), 1),
                 "memory_mb": max((cost.memory_mb for cost in counted), default=0),
             },
         }
-
-
-@functools.cache
-def _plan_shipped_items(shipped: str) -> dict[str, Item]:
-    """Return the items of a shipped scale, whose choice of cells and seeds the changed scale follows."""
-    return Plan(shipped).items
 
 
 PRELOADED: list[Plan] = []  # holds the workflow's plan if this process was preloaded with it
@@ -495,6 +361,6 @@ def get_plan(
     load_plugins(config.join_own_methods(runtime).get("plugins", ""))
     wanted = scale, tuple(overrides), dict(runtime)
     for plan in PRELOADED:
-        if (plan.scale.name, plan.overrides, plan.runtime) == wanted and (plan.study and plan.study.path) == study:
+        if (plan.scale.source, plan.overrides, plan.runtime) == wanted and (plan.study and plan.study.path) == study:
             return plan
     return Plan(*wanted, only, study)

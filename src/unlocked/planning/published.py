@@ -15,7 +15,6 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from unlocked import revision
 from unlocked._utils import csv_reader
@@ -25,6 +24,7 @@ from unlocked.items.cell import TableCell
 from unlocked.papers import PAPERS
 from unlocked.planning import migrations
 from unlocked.planning.config import CONFIGS, read_yaml
+from unlocked.planning.words import parse_setting
 from unlocked.settings import list_dotted_names
 lazy from unlocked.items.table import NONE, OURS, PUBLISHED, Table
 
@@ -58,15 +58,6 @@ def _read_cells(path: Path, _changed: int) -> tuple[TableCell, ...]:
     if remarks:
         say(f"{path}: these columns are no settings, and are taken for remarks: {', '.join(sorted(remarks))}")
     return tuple(cells)
-
-
-def parse_setting(text: str) -> Any:
-    """Return the number, truth value or name that a spreadsheet's cell stands for."""
-    try:
-        number = float(text.replace(",", "."))
-    except ValueError:
-        return {"true": True, "false": False}.get(text.lower(), text)
-    return int(number) if number.is_integer() else number
 
 
 def read_user_values(paper: str) -> list[Value]:

@@ -1,19 +1,31 @@
-"""The entries of `items.yaml` and `claims.yaml`, as typed settings: what a figure, a table or a claim needs."""
+"""The entries of `items.yaml` and `claims.yaml`, as typed settings."""
 
 import itertools
-from collections.abc import Iterator, Mapping, Sequence
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from unlocked.errors import SettingError, choose
+from unlocked.errors import choose
+from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
-from unlocked.papers.run import PaperScale
-from unlocked.planning import chosen_rates
 from unlocked.settings import Settings, setting
 
-UNITS = ("ratio", "percentage points", "exponent", "cosine", "rank correlation")
+MEASURES = {  # of a comparison, with the unit of its effect
+    "accuracy": "percentage points",
+    "minutes": "ratio",
+    "train_loss": "ratio",
+    "consensus_distance": "ratio",
+    "probe_loss_growth": "ratio",
+    "pairing": "ratio",
+    "communications": "exponent",
+    "cosine": "cosine",
+    "cosine_rise": "cosine",
+}
 PANELS = ("over_epochs", "over_time", "over_log_time", "final")
 SUFFIXES = {"figure": ("pdf", "png", "svg", "csv", "json"), "table": ("md", "tex", "csv", "json")}
+
+type Pair = tuple[TableCell, ...]  # two cells, or one whose measure is itself the effect
 
 
 def expand_grid(grid: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
@@ -26,24 +38,6 @@ def as_list(value: Any) -> list[Any]:
 
 
 @dataclass(frozen=True)
-class Need(Settings):
-    """A grid of runs. Each key is a setting, each value a single value or a list of values."""
-
-    grid: dict[str, Any] = setting(None, "settings of the runs", empty=dict)
-    regimes: tuple[str, ...] = setting((), "training setups of the scale in which the grid is run")
-
-    def points(self, seeds: Sequence[int], scale: PaperScale, regimes: Sequence[str] = ()) -> Iterator[dict[str, Any]]:
-        """Yield the settings of each run: one training setup after the other, all seeds of a grid point in a row.
-
-        `regimes` names the training setups if the need itself names none.
-        """
-        grid = {**self.grid, "seed": self.grid.get("seed", list(seeds))}
-        for regime in [chosen_rates.read_regime(scale, name) for name in self.regimes or regimes] or [{}]:
-            for point in expand_grid(grid):
-                yield regime | point
-
-
-@dataclass(frozen=True)
 class ItemConfig(Settings):
     """One entry of `configs/<paper>/items.yaml`: a figure or table."""
 
@@ -53,20 +47,10 @@ class ItemConfig(Settings):
     label: str | None = setting(None, 'its number in the paper, e.g. "Figure 5"')
     paper_setting: str = setting("", "data, network and length of the paper's own experiments, for the caption")
     build: str = setting("", "dotted path of the function that creates it: (context) -> Figure | Table")
-    note: str = setting("", "what is different at a scale, e.g. which part of the grid is left out")
     panels: dict[str, Any] = setting(None, "metrics in the W&B report, by kind of panel", empty=dict)
-    needs: tuple[Need, ...] = setting((), "runs, each repeated with the scale's seeds")
-    experiments: tuple[dict[str, Any], ...] = setting(
-        (), "grids of the paper's experiments, in the paper's settings; the scale translates and thins them"
-    )
+    experiments: tuple[dict[str, Any], ...] = setting((), "grids of a figure's curves, in the paper's settings")
     cells_of: tuple[str, ...] = setting((), "tables whose published cells and runs it shows together")
-    regimes: tuple[str, ...] = setting((), "training setups of the scale, for needs that name none")
-    seeds: int | None = setting(None, "how many of the scale's seeds are used; null: all", least=1)
-    pilot: tuple[str, ...] = setting(
-        (), "stored learning rates, e.g. mlp*; if the scale has them, the runs that chose them replace `needs`"
-    )
     view: tuple[str, ...] = setting((), "metrics in a saved W&B view of its runs")
-    on_request: bool = setting(False, "whether it is built only if it is named as a target")
     over_time: bool = setting(False, "whether it is a figure of curves over the training, which draws unfinished runs")
 
     def check(self) -> None:
@@ -75,80 +59,72 @@ class ItemConfig(Settings):
 
 
 @dataclass(frozen=True)
-class Printed(Settings):
-    """What the paper itself prints on one part of a claim: cells of its tables, one value, or only a figure."""
-
-    cells: dict[str, Any] = setting(
-        None, "the cells to which the part's statistic is applied, by their `item` and settings", empty=dict
-    )
-    statistic: str = setting("", "for cells: another statistic than the part's, if ours is not one of runs")
-    arguments: dict[str, Any] = setting(None, "for cells: arguments of that statistic", empty=dict)
-    value: float | None = setting(None, "the effect, if the paper prints it instead of cells")
-    source: str = setting("", "where the paper prints that value")
-    figure: str = setting("", "the figure that shows the effect, if the paper prints no numbers")
-    refused: str = setting("", "acknowledges that the paper's own numbers fail the part, and says where")
-
-    def check(self) -> None:
-        given = [name for name in ("cells", "value", "figure") if getattr(self, name) not in (None, "", {})]
-        if len(given) > 1:
-            raise SettingError(given[1], getattr(self, given[1]), f"must not be given together with {given[0]}")
-        self.refuse_unless(self.value is None or bool(self.source), "source", "must say where the value is printed")
-
-
-@dataclass(frozen=True)
 class Part(Settings):
-    """One measurable statement of a claim: an effect, and the side of a threshold on which it should lie."""
+    """One comparison of a claim: pairs of a paper's cells or curves, and where their mean effect should lie."""
 
     says: str = setting("", "short description of the effect")
-    unit: str = setting("ratio", "unit of the effect", names=UNITS)
-    statistic: str = setting("", "name of a registered statistic")
-    arguments: dict[str, Any] = setting(None, "arguments of the statistic, e.g. which runs it compares", empty=dict)
-    above: float | None = setting(None, "threshold; set exactly one of above, below, between")
-    below: float | None = setting(None, "threshold; set exactly one of above, below, between")
-    between: tuple[float, ...] | None = setting(None, "lower and upper threshold")
-    margin: float | None = setting(
-        None, "distance from the threshold within which there is no difference; for ratios, relative to it", above=0
+    cells: dict[str, Any] = setting(None, "the cells or curves, by their `item` and settings", empty=dict)
+    measure: str = setting("accuracy", "what is compared; cells have the first two", names=tuple(MEASURES))
+    of: dict[str, Any] = setting(None, "settings of the first of a pair; a list has alternatives", empty=dict)
+    to: dict[str, Any] | None = setting(None, "settings of the second; null: the measure itself is the effect")
+    above: float | None = setting(None, "lower end of the claimed range")
+    below: float | None = setting(None, "upper end of the claimed range")
+    computed: dict[str, Any] = setting(
+        None, "in place of runs: a `function` of `computed.py`, and its arguments", empty=dict
     )
-    limit: bool = setting(False, "whether it tests the claim beyond the paper's case, without effect on the verdict")
-    caveat: str = setting("", "for a limit: a few words with which reports show it next to the claim's verdict")
-    runs: dict[str, Any] = setting(
-        None, "the runs to which the statistic is applied, by their settings; empty: all of the claim", empty=dict
-    )
-    printed: Printed = setting(Printed(), "what the paper prints on it")
+    printed: float | None = setting(None, "the effect, if the paper prints it in place of cells")
+    refused: str = setting("", "acknowledges that the paper's own numbers fail the comparison, and says where")
 
     def check(self) -> None:
-        given = [name for name in ("above", "below", "between") if getattr(self, name) is not None]
-        if len(given) != 1:
-            raise SettingError("threshold", ", ".join(given) or None, "must be exactly one of above, below, between")
-        ordered = self.between is None or (len(self.between) == 2 and self.between[0] < self.between[1])
-        self.refuse_unless(ordered, "between", "must be two numbers, the lower one first")
-        self.refuse_idle("margin", self.between is None, "one threshold")
-        self.refuse_idle("caveat", self.limit, "limit = true")
+        self.refuse_unless(self.bounds[0] < self.bounds[1], "below", "must be larger than above")
+        self.refuse_unless((self.above, self.below) != (None, None), "above", "or below must be given")
+
+    @property
+    def bounds(self) -> tuple[float, float]:
+        return -math.inf if self.above is None else self.above, math.inf if self.below is None else self.below
+
+    @property
+    def unit(self) -> str:
+        return MEASURES[self.measure]
+
+    def select(self, cells: Iterable[TableCell]) -> list[TableCell]:
+        """Return those of a paper's cells, or for other measures of its curves, that the comparison is among."""
+        metric = self.measure if self.measure in ("accuracy", "minutes") else None
+        described = ((cell, {**cell.settings, "item": cell.item}) for cell in cells if self.cells)
+        return [
+            cell
+            for cell, settings in described
+            if matches(settings, self.cells) and (cell.metric if cell.value else None) == metric
+        ]
+
+    def find_pairs(self, cells: Sequence[TableCell]) -> list[Pair]:
+        """Return the pairs of cells that differ as `of` and `to` say, and are otherwise alike.
+
+        A setting that only one of them has does not count: a random guess is compared with each auxiliary net's.
+        """
+        firsts = [cell for cell in cells if matches(cell.settings, self.of)]
+        if self.to is None:
+            return [(cell,) for cell in firsts]
+        seconds = [cell for cell in cells if matches(cell.settings, self.to)]
+        named = {*self.of, *self.to}
+
+        def are_alike(first: TableCell, second: TableCell) -> bool:
+            return all(
+                key in named or second.settings.get(key, value) == value for key, value in first.settings.items()
+            )
+
+        return [pair for pair in itertools.product(firsts, seconds) if pair[0] is not pair[1] and are_alike(*pair)]
 
 
 @dataclass(frozen=True)
 class ClaimConfig(Settings):
-    """One entry of `configs/claims.yaml`: a paper's claim in measurable form."""
+    """One entry of `configs/claims.yaml`: a paper's claim, as comparisons of its cells."""
 
-    paper: str = setting("", "the paper that it is about", names=PAPERS)
-    kind: str = setting(
-        "published",
-        "made by the paper (published), by us (ours), by another paper (others), or a check of a formula (check)",
-        names=("published", "ours", "others", "check"),
-    )
+    paper: str = setting("", "the paper that makes it", names=PAPERS)
     claim: str = setting("", "the claim in one sentence")
     source: str = setting("", "where the paper makes the claim")
     main: bool = setting(False, "whether it is a main claim of its paper, whose runs are trained first")
-    conditions: str = setting("", "conditions under which it is tested here")
-    settings: tuple[str, ...] = setting((), "settings of the runs that are printed with the conditions")
-    needs: tuple[Need, ...] = setting((), "runs, each repeated with the scale's seeds")
-    regimes: tuple[str, ...] = setting((), "training setups of the scale, for needs that name none")
-    seeds: tuple[int, ...] = setting((), "seeds to use instead of the scale's", least=0, most=2**63 - 1)
-    parts: dict[str, Any] = setting(None, "measurable statements, keyed by name", empty=dict)
-    experiments: tuple[dict[str, Any], ...] = setting(
-        (), "more runs: grids in the paper's settings, which the scale translates"
-    )
-    values: dict[str, Any] = setting(
-        None, "values that the entry uses as `${claim.<name>}`, so that a scale can change them", empty=dict
-    )
-    note: str = setting("", "what is different at a scale; printed with the conditions")
+    conditions: str = setting("", "what a reader needs to know about the comparisons")
+    narrow: str = setting("", "a figure of the scale `paper` whose curves take the place of the scale `photographs`")
+    shown_in: tuple[str, ...] = setting((), "tables and figures that show what is computed")
+    parts: dict[str, Any] = setting(None, "the comparisons, keyed by name", empty=dict)

@@ -6,7 +6,6 @@ selection.
 """
 
 import itertools
-import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -15,7 +14,7 @@ from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.planning.item import Item, Planned
-from unlocked.planning.published import parse_setting
+from unlocked.planning.words import parse_setting, parse_words
 
 
 @dataclass(frozen=True)
@@ -60,7 +59,7 @@ def select_cells(plan: Planned, text: str, any_seed: bool = False) -> list[Selec
     seed_of = {name: plan.possible_runs[name].seed for _, cell in cells for name in cell.possible}
     for seed in seeds:
         if seed not in (possible_seeds := sorted({*seed_of.values()})):
-            advice = "" if seed in plan.scale.seeds else "; the scale's setting `seeds` adds others"
+            advice = "" if seed in plan.scale.seeds else '; set="seeds=[…]" adds others'
             raise SettingError("seed", seed, f"these cells have the seeds {possible_seeds}{advice}")
     return [
         Selected(item, cell, tuple(name for name in cell.possible if seed_of[name] in seeds), tuple(seeds))
@@ -83,20 +82,6 @@ def note_unmatched(text: str, cells: Iterable[Selected]) -> list[str]:
     """Return a line for each table, figure or paper that a text names but that has none of the cells."""
     matched = {name for selected in cells for name in (selected.item.name, selected.item.paper)}
     return [f"nothing of {name} is selected: ask for it alone" for name in parse_words(text)[0] if name not in matched]
-
-
-def parse_words(text: str) -> tuple[list[str], dict[str, list[Any]]]:
-    """Return the names in a selection, and the alternatives for each of its settings."""
-    names: list[str] = []
-    wanted: dict[str, list[Any]] = {}
-    for word in re.sub(r"\s*([=,])\s*", r"\1", re.sub(r"""[\[\]"']""", "", text)).replace(";", " ").split():
-        key, is_setting, values = word.partition("=")
-        if is_setting:
-            parsed = [None if value == "null" else parse_setting(value) for value in values.lower().split(",")]
-            wanted.setdefault(key, []).extend(parsed)
-        else:
-            names += filter(None, word.split(","))
-    return names, wanted
 
 
 def _format_value(value: Any) -> str:

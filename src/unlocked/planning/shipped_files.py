@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from unlocked._utils import csv_reader, paths
-from unlocked.planning.config import Scale
+from unlocked.planning.sheet import Scale
 
 TABLE = "runs.csv"
 UNFINISHED = "unfinished"  # a run's status
@@ -34,7 +34,7 @@ def find_file(figures: Path, path: str | Path) -> Path:
 def find_table(figures: Path, scale: Scale) -> Path:
     """Return the scale's table of runs in a folder of figures or, if that has none, the shipped one."""
     built = figures / scale.name / TABLE
-    shipped = (paths.FIGURES if scale.head.shipped == scale.name else PARTIAL) / scale.name / TABLE
+    shipped = (paths.FIGURES if scale.is_shipped else PARTIAL) / scale.name / TABLE
     return shipped if shipped.is_file() and not built.is_file() else built
 
 
@@ -58,7 +58,7 @@ def read_packed_ids(pack: Path) -> set[str]:
 
 def is_shipped(figures: Path, scale: Scale) -> bool:
     """Return whether a scale's files in a folder of figures are the project's own, which git tracks."""
-    return figures.resolve() == (paths.FIGURES if scale.head.shipped == scale.name else PARTIAL).resolve()
+    return figures.resolve() == (paths.FIGURES if scale.is_shipped else PARTIAL).resolve()
 
 
 def read_seconds(table: Path) -> Mapping[str, float]:

@@ -17,7 +17,8 @@ from unlocked.papers.run import Run
 from unlocked.planning.additions import change_run, refuse_unpaired
 from unlocked.planning.item import Planned
 from unlocked.planning.schema import expand_grid
-from unlocked.planning.selection import Selected, parse_words, select_cells
+from unlocked.planning.selection import Selected, select_cells
+from unlocked.planning.words import parse_words
 from unlocked.planning.yaml_reader import read_yaml
 from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, list_dotted_names, prefixing_errors, setting
 

@@ -56,7 +56,7 @@ def _summarise_differences(differences: pd.Series) -> dict[str, float]:
     """Return mean, interval and number of the seeds' differences. One is missing if a run is, or has diverged."""
     if not (values := differences.dropna().tolist()):
         return {"pairs": 0}
-    effect = summarise(values, log=False)
+    effect = summarise(values)
     return {"difference": effect.value, "difference_low": effect.low, "difference_high": effect.high, "pairs": effect.n}
 
 

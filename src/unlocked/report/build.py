@@ -20,7 +20,6 @@ from unlocked.planning.plan import Item, Plan
 from unlocked.report.additions import add_methods
 from unlocked.report.pending import MissingRuns, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
-from unlocked.settings import flatten
 from unlocked.store.catalogue import can_draw
 
 
@@ -29,8 +28,8 @@ def gather_context(item: Item, sources: Sources) -> Context:
     plan = sources.plan
     item = item.without_additions()
     wanted = [name for name in item.possible_runs if name in plan.runs]
-    needs_histories = not item.cells or bool(item.curves) or any(cell.metric != "accuracy" for cell in item.cells)
-    frames, others = sources.gather(wanted, needs_histories, item.config.over_time)
+    has_final_values = bool(item.cells) and not item.curves and all(cell.metric == "accuracy" for cell in item.cells)
+    frames, others = sources.gather(wanted, not has_final_values, item.config.over_time)
     unfinished = {name: text for name, text in sources.catalogue.unfinished.items() if name in wanted}
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
     is_misplaced = bool(item.cells and wanted) and not sources.results.exists() and "compare" not in plan.runtime
@@ -62,7 +61,6 @@ def make_context(item: Item, plan: Plan, frames: Frames) -> Context:
         scale=plan.scale.name,
         frames=frames,
         seeds=plan.scale.seeds,
-        settings=plan.scale.papers.get(item.paper),
         claims=plan.claims,
         planned=len(item.runs),
         label=item.config.label,
@@ -74,15 +72,8 @@ def make_context(item: Item, plan: Plan, frames: Frames) -> Context:
 
 def describe_rates(paper: str, plan: Plan) -> str:
     """Describe how the learning rates of a paper's runs were chosen, for the notes of tables."""
-    if not any(rate.choice for rate in plan.scale.rates.get(paper, ())):
-        settings = plan.scale.papers.get(paper)
-        if settings and settings.recipes and "optim.lr" not in flatten(settings.training):
-            return "the paper's for each method"
-        return "the scale's own, not tuned by method"
-    workers = getattr(plan.scale.papers[paper], "largest", 0)
-    methods = "each of the paper's methods" if "compare" in plan.runtime else "each method"
-    size = f" with {workers} workers" if workers else ""
-    return f"chosen for {methods} by accuracy{size}, on other seeds"
+    is_papers = paper in plan.scale.texts.papers_rates and "optim.lr" not in plan.scale.columns[paper]
+    return "the paper's for each method" if is_papers else "the scale's own, not tuned by method"
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:

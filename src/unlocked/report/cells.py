@@ -104,10 +104,10 @@ def format_cells(sources: Sources, rows: Sequence[Row], selection: str) -> str:
         by_item.setdefault(row["item"], []).append(row)
     parts = [_format_item(sources, sources.plan.items[name], item_rows) for name, item_rows in by_item.items()]
     papers = dict.fromkeys(sources.plan.items[name].paper for name in by_item)
-    parts += filter(None, (sources.plan.scale.papers[paper].warning for paper in papers))
+    parts += filter(None, map(sources.plan.scale.texts.warnings.get, papers))
     done = sum(row["runs"] + row["diverged"] > 0 for row in rows)
     last = f"Results at the scale {sources.plan.scale.name}: {done} of {plural(len(rows), 'cell')}."
-    selection = selection or " ".join(sources.plan.scale.papers)
+    selection = selection or " ".join(sources.plan.scale.columns)
     if missing := {name: row["seconds"][name] for row in rows for name in row["missing"]}:
         cost = f"{plural(len(missing), 'run')}, about {human_time(sum(missing.values()))} one after the other"
         last += f" To train what is missing ({cost}):\n  {format_command(sources, selection)}"

@@ -5,6 +5,7 @@ from pathlib import Path
 import pandas as pd
 
 from unlocked._utils.paths import PROGRAM
+from unlocked.analysis import curve_check
 from unlocked.errors import DataError, choose
 from unlocked.items import output
 from unlocked.items.table import NONE
@@ -12,8 +13,8 @@ from unlocked.papers.forward_gradient import curve_distances, published_curves
 from unlocked.papers.forward_gradient.items.first_steps import draw_first_steps, list_points
 from unlocked.papers.forward_gradient.items.names import name_method
 from unlocked.papers.forward_gradient.plotted import FIGURES
-from unlocked.planning.selection import parse_words, select_cells
-from unlocked.report import curve_check
+from unlocked.planning.selection import select_cells
+from unlocked.planning.words import parse_words
 from unlocked.report.sources import Sources
 from unlocked.store.record import Record, load_unfinished, to_frames
 

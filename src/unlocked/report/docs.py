@@ -19,7 +19,7 @@ from unlocked._utils import paths
 from unlocked.errors import DataError
 from unlocked.items.agreement import rate_agreement
 from unlocked.items.output import draw_picture, write_text
-from unlocked.planning.shipped_files import PARTIAL, TABLE, read_packed_ids
+from unlocked.planning.shipped_files import PARTIAL, TABLE
 from unlocked.report import costs, gallery, overview
 from unlocked.report.check_report import measure_shipped
 from unlocked.report.evidence import SHIPPED_SCALES, EvidenceTable, gather_evidence, plan_scale
@@ -46,12 +46,6 @@ def guess_ranks(paper: str, cells: pd.DataFrame) -> tuple[str, pd.Series]:
     return "backpropagation > local > NTK and random", cells["guess"].map({"global": 2, "local": 1}).fillna(0)
 
 
-def list_with_histories(sources: Sources, paper: str) -> list[str]:
-    """Return the ids of a paper's items for which the histories of all runs are shipped."""
-    packed = set().union(*map(read_packed_ids, sources.catalogue.list_packs()))
-    return [item.id for item in sources.items(paper) if item.runs and packed.issuperset(item.runs)]
-
-
 def fill_passages(text: str, **context: Any) -> str:
     """Return a page with all its marked passages written again. Raises `DataError` for a wrong or open marker."""
 
@@ -71,11 +65,10 @@ def fill_passages(text: str, **context: Any) -> str:
 def _list_checksums(scales: dict[str, Sources]) -> str:
     """Return the checksums by which reports recognise shipped runs and verdicts, in the format of `sha256sum`."""
     files = {}
-    for scale in ("photographs", "reduced"):
-        for name in (f"{scale}/claims/verdicts.csv", f"{scale}/{TABLE}"):
-            if not (path := scales[scale].found(name)).is_file():
-                raise DataError(f"{path} is not there: README and docs are made from scales that are built")
-            files[name] = path
+    for name in ("photographs/claims/verdicts.csv", f"photographs/{TABLE}"):
+        if not (path := scales["photographs"].found(name)).is_file():
+            raise DataError(f"{path} is not there: README and docs are made from scales that are built")
+        files[name] = path
     files[f"{PARTIAL.name}/paper/{TABLE}"] = PARTIAL / "paper" / TABLE
     return "".join(f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {name}\n" for name, path in files.items())
 
@@ -91,7 +84,7 @@ def _render_changed(evidence: EvidenceTable) -> dict[Path, str]:
     }
     context: dict[str, Any] = {"evidence": evidence, "scales": scales, "distances": pd.read_csv(io.StringIO(distances))}
     context |= {"cost_by_kind": costs.tabulate_by_kind, "rate_agreement": rate_agreement}
-    context |= {"guess_ranks": guess_ranks, "list_with_histories": list_with_histories}
+    context |= {"guess_ranks": guess_ranks}
     for path in (paths.ROOT / "README.md", *sorted((paths.ROOT / "docs").glob("*.md"))):
         if _MARKER.search(text := _read_text(path)):
             texts[path] = fill_passages(text, **context)

@@ -1,6 +1,7 @@
 """The table of evidence: one verdict for each claim, from all shipped and local runs.
 
-README, manual, HTML page and W&B reports all show this table. `configs/evidence.yaml` says which setup decides.
+README, manual, HTML page and W&B reports all show this table. A part of a claim is judged at the papers' own setting if
+it can be tested there, and else on narrow nets.
 """
 
 import functools
@@ -9,104 +10,81 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from unlocked._utils import paths
-from unlocked._utils.units import format_fraction, join_words, plural
-from unlocked.analysis import claims, statistics
-from unlocked.analysis.printed import NOT_SUPPORTED, SUPPORTED
-from unlocked.items.cell import matches
-from unlocked.papers import PAPERS
+from unlocked._utils.units import format_fraction, join_words
+from unlocked.analysis import claims
+from unlocked.items.frames import Frames
 from unlocked.papers.run import Run
-from unlocked.planning.config import CONFIGS, read_yaml, scale_names
 from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
+from unlocked.planning.sheet import list_scale_names
 from unlocked.report.accuracies import Training, list_trainings
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.vision.data import DATASETS
 from unlocked.vision.networks import NETWORKS
 
-SHIPPED_SCALES = ("paper", "photographs", "reduced")
-COMPUTED = "only computed or simulated"
+SHIPPED_SCALES = ("paper", "photographs")
+VERDICTS = f"{CLAIMS}_verdicts"
+OWN_SETTING = "the paper's own setting"
+NARROW_NETS = "narrow nets"
 NO_TRAINING = "no training"
-OUTCOMES = {SUPPORTED: "reproduced", NOT_SUPPORTED: "not reproduced", claims.NO_DIFFERENCE: "not reproduced"}
-UNJUDGED = (claims.NOT_RUN, claims.FEW_SEEDS, claims.PIPELINE_CHECK)
+COMPUTED = "only computed or simulated"
+OUTCOMES = {
+    claims.SUPPORTED: "reproduced",
+    claims.IN_PART: "reproduced in part",
+    claims.NOT_SUPPORTED: "not reproduced",
+    claims.INCONCLUSIVE: claims.INCONCLUSIVE,
+    claims.NOT_TESTED: claims.NOT_TESTED,
+}
 
 
 @dataclass(frozen=True)
-class Setup:
-    """An entry of `setups` in `configs/evidence.yaml`."""
+class Comparison:
+    """A judged part of a claim, and where its runs are."""
 
-    scale: str
-    item: str = ""
-    claims: Sequence[str] = ()
-    note: str = ""
+    part: dict[str, Any]  # from `claims.describe_part`
+    setting: str
+    sources: Sources
+    target: Item  # whose command trains the runs
+
+    @property
+    def verdict(self) -> str:
+        is_computed = self.setting == NO_TRAINING and self.part["verdict"] == claims.SUPPORTED
+        return COMPUTED if is_computed else OUTCOMES[self.part["verdict"]]
+
+    @property
+    def is_tested(self) -> bool:
+        return bool(self.part["verdict"] != claims.NOT_TESTED)
+
+    @property
+    def size(self) -> str:
+        """Data, net and length in words."""
+        return describe_size(self.part["runs"], self.sources) if self.part["runs"] else ""
 
 
 @dataclass(frozen=True)
 class Finding:
-    """What one setup shows about one claim."""
+    """The comparisons that decide a claim."""
 
-    setup: Setup
-    sources: Sources
     claim: Claim
-    parts: list[dict[str, Any]]  # from `claims.group_by_claim`
-
-    @property
-    def deciding_parts(self) -> list[dict[str, Any]]:
-        return [part for part in self.parts if not part["limit"]]
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether every deciding part has enough seeds for a verdict."""
-        return all(part["verdict"] not in UNJUDGED for part in self.deciding_parts)
-
-    @property
-    def is_computed(self) -> bool:
-        """Whether a formula or a simulation decides the claim, without training."""
-        return not any(statistics.is_paired(part.statistic) for part in self.claim.parts.values() if not part.limit)
+    comparisons: list[Comparison]
 
     @property
     def verdict(self) -> str:
-        verdict = str(self.parts[0]["claim_verdict"])
-        if self.claim.config.kind != "published":
-            return verdict
-        return COMPUTED if self.is_computed and verdict == SUPPORTED else OUTCOMES.get(verdict, verdict)
+        if {one.verdict for one in self.comparisons} == {COMPUTED}:
+            return COMPUTED
+        return OUTCOMES[claims.combine_verdicts(one.part["verdict"] for one in self.comparisons)]
 
     @property
-    def statement(self) -> str:
-        """The claim's sentence, marked if it is not the paper's."""
-        return claims.KINDS[self.claim.config.kind] + self.claim.config.claim
-
-    @functools.cached_property
-    def runs(self) -> dict[str, Run]:
-        """The finished runs among which the deciding parts choose."""
-        selections = [part.runs for part in self.claim.parts.values() if not part.limit and not self.is_computed]
-        finished = {name: run for name, run in self.claim.runs.items() if name in self.sources.rows}
-        return {
-            name: run
-            for name, run in finished.items()
-            if any(matches({key: run.get(key) for key in keys}, keys) for keys in selections)
-        }
-
-    @functools.cached_property
-    def size(self) -> str:
-        """Data, net, length and seeds in words."""
-        if self.is_computed:
-            return NO_TRAINING
-        seeds = max(part["n"] for part in self.deciding_parts)
-        return ", ".join(filter(None, [describe_size([*self.runs], self.sources, seeds), self.setup.note]))
-
-    @property
-    def target(self) -> Item:
-        """The item whose command trains the runs."""
-        return self.sources.plan.items[self.setup.item or f"{CLAIMS}_verdicts"]
+    def setting(self) -> str:
+        """What the tested parts were judged on."""
+        return join_words(dict.fromkeys(one.setting for one in self.comparisons if one.is_tested))
 
     @functools.cached_property
     def shown_in(self) -> list[str]:
-        """The names of the tables and figures that show the runs, or the same computation."""
-        if self.is_computed:
-            return list(_read_config()["computed"].get(self.claim.id, ()))
-        if self.setup.item:
-            return [self.setup.item]
-        items = (item for item in self.sources.items(self.claim.config.paper) if not item.config.cells_of)
-        return [item.name for item in items if self.runs.keys() & item.runs and self.sources.read_built(item)]
+        """The names of the tables and figures that show the compared cells, or the same computation."""
+        config = self.claim.config
+        of_cells = (f"{config.paper}_{cell.item}" for cell in self.claim.cells)
+        stand_ins = (one.target.name for one in self.comparisons if one.target.name != VERDICTS)
+        return [*dict.fromkeys([*stand_ins, *config.shown_in, *of_cells])]
 
 
 @dataclass(frozen=True)
@@ -114,46 +92,33 @@ class EvidenceTable:
     """All that was found, at all scales."""
 
     scales: list[Sources]  # the nearest to the papers' first
-    findings: dict[str, list[Finding]]  # by claim; the first gives the verdict
+    findings: dict[str, Finding]  # by claim
     trainings: list[Training]  # of published accuracies, at the paper's own setting
-    other_precisions: Sequence[Sources] = ()  # of that setting, if they have runs; they judge no claim
+    other_precisions: Sequence[Sources] = ()  # of that setting, if they have runs
 
-    def select_claims(self, paper: str, published: bool = True) -> list[list[Finding]]:
-        """Return the findings on each of a paper's own claims, the main ones first; or on the others about it."""
-        configs = {name: findings[0].claim.config for name, findings in self.findings.items()}
-        names = [
-            name for name, claim in configs.items() if (claim.paper, claim.kind == "published") == (paper, published)
-        ]
-        return [self.findings[name] for name in sorted(names, key=lambda name: not configs[name].main)]
+    def select_claims(self, paper: str) -> list[Finding]:
+        """Return the findings on a paper's claims, the main ones first."""
+        findings = (finding for finding in self.findings.values() if finding.claim.config.paper == paper)
+        return sorted(findings, key=lambda finding: not finding.claim.config.main)
 
     def group_by_verdict(self, paper: str) -> dict[str, list[Finding]]:
-        """Return the deciding findings on a paper's own claims by their verdict, the decided ones first."""
-        groups: dict[str, list[Finding]] = {verdict: [] for verdict in (*OUTCOMES.values(), claims.INCONCLUSIVE)}
-        for first, *_ in self.select_claims(paper):
-            groups.setdefault(first.verdict, []).append(first)
+        """Return the findings on a paper's claims by their verdict, the decided ones first."""
+        groups: dict[str, list[Finding]] = {verdict: [] for verdict in OUTCOMES.values()}
+        for finding in self.select_claims(paper):
+            groups.setdefault(finding.verdict, []).append(finding)
         return {verdict: findings for verdict, findings in groups.items() if findings}
 
-    def group_by_target(self) -> list[list[Finding]]:
-        """Return the deciding findings on the papers' claims, grouped by the command that trains their runs."""
-        groups: dict[tuple[str, str], list[Finding]] = {}
-        for first, *_ in (findings for paper in PAPERS for findings in self.select_claims(paper)):
-            groups.setdefault((first.setup.scale, first.target.name), []).append(first)
+    def group_by_target(self) -> list[list[Comparison]]:
+        """Return the comparisons that narrow nets decide, grouped by the command that trains their runs."""
+        groups: dict[str, list[Comparison]] = {}
+        for one in (one for finding in self.findings.values() for one in finding.comparisons):
+            if one.is_tested and one.setting == NARROW_NETS:
+                groups.setdefault(one.target.name, []).append(one)
         return list(groups.values())
 
     def list_claims_in(self, item: str) -> list[str]:
-        """Return the claims whose runs a table or figure shows, in any setup."""
-        return [
-            name for name, findings in self.findings.items() if any(item in finding.shown_in for finding in findings)
-        ]
-
-
-@functools.cache
-def _read_config() -> dict[str, Any]:
-    return read_yaml(CONFIGS / "evidence.yaml")
-
-
-def _list_setups() -> list[Setup]:
-    return [Setup(**entry) for entry in _read_config()["setups"]]
+        """Return the claims whose cells a table or figure shows."""
+        return [name for name, finding in self.findings.items() if item in finding.shown_in]
 
 
 @functools.cache
@@ -170,7 +135,7 @@ def list_scales(sources: Sources) -> list[Sources]:
     runtime = {key: value for key, value in plan.runtime.items() if key != "compare"}
     shipped = paths.writable_path(FIGURES)  # commands must not write into an installed package
     scales = []
-    for name in dict.fromkeys([*(setup.scale for setup in _list_setups()), *scale_names(), plan.scale.name]):
+    for name in dict.fromkeys([*SHIPPED_SCALES, *list_scale_names(), plan.scale.name]):
         is_built = sources.found(name).is_dir()
         if name == plan.scale.name and not plan.overrides:
             scales.append(sources if is_built or name not in SHIPPED_SCALES else replace(sources, figures=shipped))
@@ -184,20 +149,34 @@ def list_scales(sources: Sources) -> list[Sources]:
 def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     """Return the table of evidence, given the result of `list_scales`."""
     unchanged = {sources.plan.scale.name: sources for sources in scales if not sources.plan.overrides}
-    setups = [(setup, unchanged[setup.scale]) for setup in _list_setups() if setup.scale in unchanged]
-    listed = {id(sources) for _, sources in setups}
-    setups += [(Setup(sources.plan.scale.name), sources) for sources in scales if id(sources) not in listed]
-    findings: dict[str, list[Finding]] = {name: [] for sources in scales for name in sources.plan.claims}
-    for setup, sources in setups:
-        for finding in _judge_setup(setup, sources):
-            has_run = any(part["verdict"] != claims.NOT_RUN for part in finding.deciding_parts)
-            if has_run and (finding.runs or finding.is_computed):  # else the verdicts are those of other settings
-                findings[finding.claim.id].append(finding)
-    for candidates in findings.values():
-        candidates.sort(key=lambda finding: not finding.is_complete)
-    judged = {name: candidates for name, candidates in findings.items() if candidates}
-    others = _list_other_precisions(unchanged["paper"])
-    return EvidenceTable(scales, judged, list_trainings(unchanged["paper"], *others), others)
+    paper, narrow = unchanged["paper"], unchanged["photographs"]
+    others = _list_other_precisions(paper)
+    setups = [(sources, _gather_runs(sources, VERDICTS)) for sources in (paper, *others, narrow)]
+    findings = {}
+    for key, claim in paper.plan.claims.items():
+        tried = ([*_compare(key, name, setups)] for name in claim.parts)
+        findings[key] = Finding(claim, [next((one for one in each if one.is_tested), each[-1]) for each in tried])
+    return EvidenceTable(scales, findings, list_trainings(paper, *others), others)
+
+
+def _gather_runs(sources: Sources, item: str) -> Frames:
+    return sources.gather(sources.plan.items[item].runs, only_histories=False)[0]
+
+
+def _compare(key: str, name: str, setups: Sequence[tuple[Sources, Frames]]) -> Iterator[Comparison]:
+    """Yield a part of a claim as each setup judges it. The last one has the narrow nets."""
+    paper = setups[0][0]
+    part = paper.plan.claims[key].parts[name]
+    stand_in = paper.plan.claims[key].config.narrow
+    for sources, frames in setups:
+        is_narrow = sources is setups[-1][0]
+        target, pairs = VERDICTS, None
+        if is_narrow and stand_in:
+            sources, frames, target = paper, _gather_runs(paper, stand_in), stand_in
+            pairs = part.find_pairs(paper.plan.items[stand_in].curves)
+        judged = claims.describe_part(claims.judge_part(sources.plan.claims[key], name, frames, pairs))
+        setting = NO_TRAINING if part.computed else NARROW_NETS if is_narrow else OWN_SETTING
+        yield Comparison(judged, setting, sources, sources.plan.items[target])
 
 
 def _list_other_precisions(sources: Sources) -> list[Sources]:
@@ -208,28 +187,8 @@ def _list_other_precisions(sources: Sources) -> list[Sources]:
     return [other for plan in plans if (other := Sources(plan, sources.results, sources.figures)).catalogue.known]
 
 
-def _judge_setup(setup: Setup, sources: Sources) -> Iterator[Finding]:
-    """Yield a setup's findings. Those of a whole scale are read from its table, as some runs lack their histories."""
-    planned = sources.plan.claims
-    if setup.item:
-        runs = {name: sources.plan.runs[name] for name in sources.plan.item(setup.item).runs}
-        planned = {name: _narrow_claim(planned[name], runs) for name in setup.claims}
-        verdicts = claims.tabulate_verdicts(planned, sources.gather(list(runs))[0])
-    else:
-        verdicts = claims.read(sources.verdicts)
-    for parts in claims.group_by_claim(verdicts):
-        if claim := planned.get(parts[0]["id"]):
-            yield Finding(setup, sources, claim, parts)
-
-
-def _narrow_claim(claim: Claim, runs: dict[str, Run]) -> Claim:
-    """Return a claim with other runs, and with only the parts that decide it."""
-    parts = {name: part for name, part in claim.parts.items() if not part.limit}
-    return replace(claim, config=replace(claim.config, note=""), parts=parts, runs=runs, more_seeds=())
-
-
-def describe_size(names: Sequence[str], sources: Sources, seeds: int = 0) -> str:
-    """Describe trainings, e.g. `CIFAR-10 at 8 pixels, ResNet-18 at 1/8 of the width, 300 epochs, 3 seeds`."""
+def describe_size(names: Sequence[str], sources: Sources) -> str:
+    """Describe trainings, e.g. `CIFAR-10 at 8 pixels, ResNet-18 at 1/8 of the width, 300 epochs`."""
     runs = [run for run in map(sources.plan.possible_runs.__getitem__, names) if run.network]
     if not runs:
         return NO_TRAINING
@@ -246,8 +205,6 @@ def describe_size(names: Sequence[str], sources: Sources, seeds: int = 0) -> str
         words.append("narrow auxiliary nets")
     epochs = sorted({run.get("optim.epochs") or 0 for run in runs})
     words.append(join_words(f"{count:g}" for count in epochs) + " epochs")
-    if seeds:
-        words.append(plural(seeds, "seed"))
     words += sorted({run.identity().get("runtime.precision", "") for run in runs} - {""})
     reads = {run.get("gradient_read") for run in runs if run.get("method") == "acid"}
     if reads and "stored" not in reads:

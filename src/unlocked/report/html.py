@@ -11,6 +11,7 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils import paths
+from unlocked._utils.units import plural
 from unlocked.items.cell import TableCell
 from unlocked.items.comparison import format_ours
 from unlocked.items.frames import Frames
@@ -79,7 +80,7 @@ def _measure_cell(cell: TableCell, selection: str, sources: Sources) -> dict[str
     seeds = ",".join(str(sources.plan.possible_runs[name].seed) for name in names)
     return {
         "accuracy": format_ours(summary),
-        "size": describe_size(names, sources, len(names)),
+        "size": f"{describe_size(names, sources)}, {plural(len(names), 'seed')}",
         "command": format_command(sources, f"{selection} seed={seeds}", sources.has_packed(names)),
         "time": sources.time_runs(names),
     }

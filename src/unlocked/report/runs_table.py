@@ -272,9 +272,9 @@ def describe_accuracy_changes(now: pd.DataFrame, then: pd.DataFrame) -> list[str
     points = 100 * (now["test_accuracy"] - then["test_accuracy"])[counted].dropna()
     if len(points) < FEWEST:
         return []
-    mean = summarise(points.tolist(), log=False)
+    mean = summarise(points.tolist())
     size = points.abs()
-    interval = f", 95 % interval [{mean.low:+.2f}, {mean.high:+.2f}]" if mean.freedom else ""
+    interval = f", 95 % interval [{mean.low:+.2f}, {mean.high:+.2f}]" if mean.low < mean.high else ""
     return [
         f"change of test accuracy in points, over {len(points)} runs that completed twice and are not the same:",
         f"  here minus there: mean {mean.value:+.2f}{interval}",

@@ -143,7 +143,7 @@ def summarise_row(name: str, row: dict[str, Any]) -> dict[str, Any]:
 def plan_nothing(scale: str, runtime: Mapping[str, Any]) -> Plan:
     """Return an empty plan for a scale that only run files name."""
     plan = Plan("quick", runtime=runtime, only=[])
-    vars(plan.scale.head)["name"] = scale  # which need not be fit for the name of a scale's file
+    plan.scale = replace(plan.scale, name=scale, source=scale, rows=())
     return plan
 
 
@@ -312,24 +312,14 @@ class Sources:
         return [*self.records, *self._load_packed(self.planned_but(self.records)).values()]
 
     @cached_property
-    def retrained(self) -> dict[str, Record]:
-        """Second trainings of runs that were shipped without their histories, by id.
-
-        Another processor rounded them differently, so they supply curves but count in no table, figure or verdict.
-        """
-        path = self.found(f"retrained/{self.plan.scale.name}.zip")
-        lacking = self.planned_but([*self.finished, *self.on_disk.values()])
-        return {record.run_id: record for record in archive.read_records(path, self.results, lacking)}
-
-    @cached_property
     def mirrored(self) -> dict[str, Record]:
-        """All runs that W&B shows, by id: all in the results, packed and retrained ones, the rest of the table of runs.
+        """All runs that W&B shows, by id: all in the results, packed ones, and the rest of the table of runs.
 
         The last have an empty history, and a summary with only status, final values and commit.
         """
         packed = self._load_packed(self.planned_but(self.on_disk.values()))
         unfinished = {record.run_id: record for record in self.load_unfinished(self.plan.runs)}
-        with_history = self.retrained | self.on_disk | packed | unfinished
+        with_history = self.on_disk | packed | unfinished
         rest = self.planned_but(with_history.values())
         empty = pd.DataFrame(columns=list(HISTORY))
         for name, row in self.shipped_table.filter(rest, axis="index").to_dict("index").items():
@@ -379,7 +369,7 @@ class Sources:
     def command(self, target: str, runs: Iterable[str] = (), program: str = "") -> str:
         """Return the command that builds a target with this scale's settings. It also trains shipped ones of `runs`."""
         plan = self.plan
-        words = [*(program or paths.PROGRAM).split(), target, "--config", f"scale={plan.scale.name}"]
+        words = [*(program or paths.PROGRAM).split(), target, "--config", f"scale={plan.scale.source}"]
         if plan.overrides:
             words.append(f"set={' '.join(plan.overrides)}")
         words += [f"{key}={plan.runtime[key]}" for key in ("plugins", "compare") if key in plan.runtime]

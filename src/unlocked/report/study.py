@@ -111,7 +111,7 @@ class Results:
         row |= {"test_accuracy": accuracies.mean(), "deviation": accuracies.std(), "seeds": accuracies.count()}
         row["diverged"] = len({*self.frames.diverged}.intersection(self.list_runs(arm)))
         differences = [] if arm is baseline else (accuracies - self._list_accuracies(baseline)).dropna().tolist()
-        effect = summarise(differences, log=False) if differences else Effect()
+        effect = summarise(differences) if differences else Effect()
         row |= {"difference": effect.value, "difference_low": effect.low, "difference_high": effect.high}
         row["pairs"] = effect.n
         chosen = arm.choose(self.accuracies)

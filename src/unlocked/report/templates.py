@@ -40,7 +40,7 @@ def load_template(name: str) -> jinja2.Template:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-    filters = (human_time, plural, claims.format_printed_verdict, claims.list_limits, data_uri, pick)
+    filters = (human_time, plural, claims.format_interval, data_uri, pick)
     environment.filters |= {function.__name__: function for function in filters}
     environment.globals |= {"papers": PAPERS, "in_clone": IN_CLONE}
     return environment.get_template(name)

@@ -168,12 +168,10 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
 
 def list_caveats(item: Item, sources: Sources) -> list[str]:
     """Return notes on where an item's W&B panels differ from its figure or table, e.g. by omitting runs."""
-    marks = Counter(sync.choose_history_tag(record, sources) for record in list_shown_runs(item, sources))
-    sentences = [
-        f"{marks[mark]} of {plural(marks.total(), 'run')} (tag {mark}): {note}"
-        for mark, note in sync.NOTES.items()
-        if marks[mark]
-    ]
+    runs = list_shown_runs(item, sources)
+    sentences = []
+    if bare := sum(record.history.empty for record in runs):
+        sentences.append(f"{bare} of {plural(len(runs), 'run')} (tag {sync.NO_HISTORY}): only final values are known.")
     if lost := len(list_shown_runs(item, sources, diverged=True)):
         sentences.append(
             f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status."
@@ -270,7 +268,7 @@ def list_views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
 
 
 def has_curves(sources: Sources) -> bool:
-    return bool(sources.finished or sources.retrained or sources.catalogue.unfinished)
+    return bool(sources.finished or sources.catalogue.unfinished)
 
 
 def write(sources: Sources) -> list[Path]:

@@ -59,7 +59,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     take = run.use_artifact if mode == "online" else run.log_artifact  # offline runs cannot have input artifacts
     for data in make_data_artifacts(sources):
         take(data)
-    results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.about)
+    results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.texts.about)
     folders = (
         sources.found(scale),
         sources.found(f"{shipped_files.PARTIAL.name}/{scale}"),

@@ -26,12 +26,7 @@ PARALLEL_RUNS = 8  # runs written in parallel, since most of the time is spent w
 SUMMARY = "summary"  # how the ids of summary runs begin
 # W&B would record the present machine and checkout, not those of the run, in 0.1 s each.
 REPLAY_SETTINGS = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": True, "x_disable_stats": True}
-RETRAINED = "history:retrained"  # tags of runs that were shipped without their histories
-NO_HISTORY = "history:none"
-NOTES = {
-    RETRAINED: "Trained again for its curves, on another processor. Tables and verdicts use the first training.",
-    NO_HISTORY: "Only settings and final values are known, from runs.csv.",
-}
+NO_HISTORY = "history:none"  # tag of runs that only a table of runs knows
 
 
 @dataclass(frozen=True)
@@ -49,20 +44,13 @@ class RemoteRun:
         return self.has_ended and self.status == record.summary["status"]
 
 
-def choose_history_tag(record: Record, sources: Sources) -> str:
-    """Return the tag of a run that was shipped without its history, and an empty string for other runs."""
-    if record.run_id in sources.retrained:
-        return RETRAINED
-    return NO_HISTORY if record.history.empty else ""
-
-
 def replay(record: Record, sources: Sources, **options: Any) -> Path:
     """Write a record as a W&B run, and return the folder of W&B's files. `options` are arguments of `wandb.init`."""
     tags = logger.list_tags(record.run, sources.plan.items_of(record.run_id), record.summary["provenance"]["commit"])
     notes = f"This run {record.describe_restarts()}." if record.restarts else None
-    if tag := choose_history_tag(record, sources):
-        tags.append(tag)
-        notes = NOTES[tag]
+    if record.history.empty:
+        tags.append(NO_HISTORY)
+        notes = "Only settings and final values are known, from runs.csv."
     opened = logger.open_run(record.run, tags, REPLAY_SETTINGS, notes=notes, **options)
     logger.log_rows(opened, record.history.to_dict("records"))
     logger.finish_run(opened, 0, {"status": record.summary["status"], **record.summary["metrics"]})

@@ -4,12 +4,16 @@ Every run starts from the same such state, a checkpoint holds it, and an evaluat
 are found by following the registered objects: their attributes, closures and the global names that they use.
 """
 
+import dis
 import functools
+import inspect
 import random
+import sys
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager
-from types import CellType, FunctionType, MethodType, ModuleType
+from pathlib import Path
+from types import CellType, CodeType, FunctionType, LazyImportType, MethodType, ModuleType
 from typing import Any
 
 import numpy as np
@@ -19,7 +23,7 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import GlobalGenerators
 from unlocked.papers.run import Run
-from unlocked.plugin_code import is_library, list_instructions, list_members, resolve_import
+from unlocked.plugin_code import list_files
 
 Saved = tuple[str, Any]  # the kind of a value, and its content as tensors and plain values
 _ATOMIC_TYPES = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype, torch.device)
@@ -34,6 +38,7 @@ class PluginState:
     def __init__(self, run: Run) -> None:
         self._run = run
         self._entries = run.list_plugins()
+        self._files = {path for entry in self._entries for path in list_files(entry.file)}
         self._generators = GlobalGenerators([run.device])
 
     def save(self) -> dict[str, Any] | None:
@@ -67,10 +72,12 @@ class PluginState:
             _LAST_RUN[:] = [(self, before, self._read())]
 
     def _read(self) -> Saved:
-        return _Traversal(self._entries).save(tuple(entry.value for entry in self._entries))
+        return _Traversal(self._entries, self._files).save(tuple(entry.value for entry in self._entries))
 
     def _write(self, saved: Saved) -> None:
-        _Traversal(self._entries, self._run.device).load(tuple(entry.value for entry in self._entries), saved)
+        _Traversal(self._entries, self._files, self._run.device).load(
+            tuple(entry.value for entry in self._entries), saved
+        )
 
 
 def rewind() -> None:
@@ -96,7 +103,23 @@ def _is_atom(value: Any) -> bool:
 
 
 def _read_place(owner: Any, name: str) -> Any:
-    return resolve_import(getattr(owner, name, None))
+    value = getattr(owner, name, None)
+    return value.resolve() if isinstance(value, LazyImportType) else value
+
+
+def _list_globals(code: CodeType) -> Iterator[str]:
+    """Yield the global names that a function uses, or one that is defined inside it."""
+    for instruction in dis.get_instructions(code):
+        if isinstance(instruction.argval, CodeType):
+            yield from _list_globals(instruction.argval)
+        elif instruction.opname.endswith("_GLOBAL"):
+            yield instruction.argval
+
+
+def _list_members(value: Any) -> list[str]:
+    """Return the names of the variables of an object or class, and of the special methods that its author wrote."""
+    members = {name: part for name, part in getattr(value, "__dict__", {}).items() if name != "__annotate_func__"}
+    return [name for name, part in members.items() if name[:2] != "__" or inspect.isfunction(part)]
 
 
 class _Globals:
@@ -109,15 +132,19 @@ class _Globals:
 class _Traversal:
     """Saves or loads all objects that are reachable from registered entries. A shared object is saved once."""
 
-    def __init__(self, entries: Sequence[Any], device: str = "cpu") -> None:
-        self._files = [entry.file for entry in entries]
+    def __init__(self, entries: Sequence[Any], files: Container[Path], device: str = "cpu") -> None:
+        self._files = files
         self._roots = [id(entry.value) for entry in entries]
         self._device = device
         self._numbers: dict[int, int] = {}
         self._objects: list[Any] = []
 
     def _is_users(self, module: str | None) -> bool:
-        return not all(is_library(module, file) for file in self._files)
+        """Return whether a module is one of the plugins' own, or code that was run without being imported."""
+        if module == "__main__" or module not in sys.modules:
+            return True
+        file = getattr(sys.modules[str(module)], "__file__", None)
+        return file is not None and Path(file).resolve() in self._files
 
     def _list_places(self, value: Any) -> dict[str, tuple[Any, str]]:
         """Return the variables of an object by a key, each as its owner and the name of the attribute."""
@@ -130,7 +157,7 @@ class _Traversal:
         if not names and (
             self._is_users(module or "builtins") or isinstance(value, nn.Module) or id(value) in self._roots
         ):
-            names += list_members(value)
+            names += _list_members(value)
             names.append("__bases__" if isinstance(value, type) else "__class__")
         return {name: (value, name) for name in names}
 
@@ -138,7 +165,7 @@ class _Traversal:
         places: dict[str, tuple[Any, str]] = {name: (function, name) for name in vars(function)}
         if self._is_users(function.__globals__.get("__name__")):
             places |= {name: (function, name) for name in ("__closure__", "__defaults__", "__kwdefaults__")}
-            used = (name for operation, name in list_instructions(function.__code__) if operation.endswith("_GLOBAL"))
+            used = _list_globals(function.__code__)
             places |= {f"global {name}": (_Globals(function), name) for name in used if name in function.__globals__}
         return places
 

@@ -18,10 +18,10 @@ from typing import Any
 import pandas as pd
 import torch
 
+from unlocked.analysis.curve_check import Commentary, is_published
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.planning.shipped_files import UNFINISHED
-from unlocked.report.curve_check import Commentary, is_published
 from unlocked.store import images, provenance, record
 from unlocked.store.checkpoints import describe_progress
 from unlocked.tracking.logger import Mirror

@@ -8,16 +8,13 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from unlocked import revision
 from unlocked._utils.units import human_time, join_words, plural
 from unlocked.errors import SettingError
-from unlocked.items.cell import matches
 from unlocked.papers import PAPERS
 from unlocked.planning import shipped_files
-from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
+from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.selection import Selected, note_unmatched, select_cells
 from unlocked.planning.study import Study
-from unlocked.settings import flatten
 from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
 from unlocked.store.checkpoints import explain_unused
 from unlocked.store.migrations import read_summary
@@ -222,9 +219,8 @@ def _list_packed(setup: Setup, scope: Sequence[Item], names: set[str]) -> set[st
     plan = setup.plan
     packed = set(filter(setup.catalogue.has_result, names))
     if plan.runtime.get("reuse", "same_code") == "same_code":
-        edited = {paper for paper in PAPERS if revision.select_paper(revision.find_edits(), paper)}
         shipped = shipped_files.read_seconds(shipped_files.find_table(Path(os.devnull), plan.scale))
-        packed -= {name for name in packed & shipped.keys() if plan.possible_runs[name].paper in edited}
+        packed -= {name for name in packed & shipped.keys() if plan.possible_runs[name].find_edits()}
     drawn_anew = (item for item in scope if plan.overrides or not was_shipped(item, plan.scale.name))
     if curves := packed & {name for item in drawn_anew if not item.cells for name in item.runs}:
         packed -= curves.difference(*map(shipped_files.read_packed_ids, setup.catalogue.list_packs()))
@@ -234,16 +230,17 @@ def _list_packed(setup: Setup, scope: Sequence[Item], names: set[str]) -> set[st
 def _sort_runs(setup: Setup, names: Sequence[str]) -> list[str]:
     """Return runs in the order of training, so that a budget ends with verdicts and whole tables.
 
-    Runs under way are followed by the main claims, the cheapest first; by the papers' cells and curves, seed after
-    seed; and by our own items, one after the other.
+    Runs under way are followed by the cheapest pair for each part of the main claims; by the papers' cells and
+    curves, seed after seed; and by our own items, one after the other.
     """
     plan = setup.plan
     seconds = setup.catalogue.estimate_seconds
     ranks: dict[str, tuple[int, int]] = {}
-    main = [_list_deciding(claim) for claim in plan.claims.values() if claim.config.main]
-    main.sort(key=lambda runs: sum(plan.possible_runs[name].estimate().seconds for name in runs))
-    for number, runs in enumerate(main):
-        ranks = dict.fromkeys(runs, (MAIN_CLAIMS, number)) | ranks
+    for claim in (claim for claim in plan.claims.values() if claim.config.main):
+        for pairs in claim.pairs.values():
+            firsts = [[cell.possible[0] for cell in pair] for pair in pairs if all(cell.possible for cell in pair)]
+            costs = [(sum(plan.possible_runs[name].estimate().seconds for name in runs), runs) for runs in firsts]
+            ranks |= dict.fromkeys(min(costs, default=(0, []))[1], (MAIN_CLAIMS, 0))
     for item in plan.items.values():
         for cell in item.experiments:
             for seed, name in enumerate(cell.possible):
@@ -253,13 +250,6 @@ def _sort_runs(setup: Setup, names: Sequence[str]) -> list[str]:
             ranks.setdefault(name, (OTHERS, number))
     ranks |= {name: (BEGUN, 0) for name in names if setup.catalogue.find_checkpoint(name)}
     return sorted(names, key=lambda name: (ranks[name], seconds(name), name))
-
-
-def _list_deciding(claim: Claim) -> list[str]:
-    """Return the fewest runs that give a claim a verdict."""
-    parts = [part for part in claim.parts.values() if not part.limit]
-    runs = {name: flatten(run.identity()) for name, run in claim.runs.items() if run.seed not in claim.more_seeds}
-    return [name for name, settings in runs.items() if any(matches(settings, part.runs) for part in parts)]
 
 
 def _drop_without_data(plan: Plan, names: Sequence[str], notes: list[str]) -> list[str]:
@@ -310,8 +300,9 @@ def _note_results(setup: Setup, wanted: set[str], waiting: Sequence[str]) -> lis
     packed = [name for name in wanted.difference(catalogue.recorded, waiting) if catalogue.has_result(name)]
     if packed and not setup.settings.again:
         notes.append(f"shipped or packed earlier: {plural(len(packed), 'run')}; again=true trains them here, too")
-    if (edits := revision.find_edits()) and not setup.settings.again and any(map(catalogue.has_result, waiting)):
-        notes.append(f"{next(iter(edits))} was edited, so shipped runs are trained again; reuse=same_config keeps them")
+    edits = (path for name in filter(catalogue.has_result, waiting) for path in catalogue.runs[name].find_edits())
+    if not setup.settings.again and (edited := next(edits, None)):
+        notes.append(f"{edited} was edited, so shipped runs are trained again; reuse=same_config keeps them")
     if stale := sum(not catalogue.is_valid(name) for name in catalogue.recorded - wanted):
         notes.append(f"made by other code or damaged, and not asked for: {plural(stale, 'record')}")
     paired = {name for item in setup.plan.items.values() for addition in item.additions for name in addition.runs}
@@ -324,7 +315,7 @@ def _note_trainings(setup: Setup, names: Collection[str]) -> list[str]:
     """Return what one should know before these runs are trained."""
     plan = setup.plan
     runs = [plan.possible_runs[name] for name in names]
-    notes = [*dict.fromkeys(plan.scale.papers[run.paper].warning for run in runs)]
+    notes = [*dict.fromkeys(plan.scale.texts.warnings.get(run.paper, "") for run in runs)]
     for run in runs:
         notes += [explain_unused(saved, run) for saved in setup.catalogue.list_saved(run.id)[:1] if not saved.fits(run)]
     return list(filter(None, notes))

@@ -1,8 +1,4 @@
-"""`unlocked doctor`: what this machine can run, what is missing and how to get it, and what each scale would cost here.
-
-Costs are the plan's estimates, corrected by the speed of this machine: a few gradients are timed here and compared with
-the times that the estimates assume.
-"""
+"""`unlocked doctor`: what this machine can run, what is missing and how to get it."""
 
 import os
 import platform
@@ -10,41 +6,29 @@ import re
 import shutil
 import subprocess
 import sys
-import time
-import timeit
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from typing import Any
 
-import pandas as pd
 import psutil
 import torch
 
 from unlocked import launcher
 from unlocked._utils import paths
-from unlocked._utils.units import human_bytes, human_time
+from unlocked._utils.units import human_bytes
 from unlocked.errors import DataError, format_one_line
-from unlocked.papers import PAPERS
-from unlocked.papers.run import OVERHEAD
 from unlocked.planning import gpus
-from unlocked.planning.config import ROOT, SCALES
-from unlocked.planning.plan import Plan
+from unlocked.planning.config import ROOT
 from unlocked.store import provenance
 from unlocked.store.integrity import closest_existing
-from unlocked.vision import data, models
+from unlocked.vision import data
 
 CLUSTER = "snakemake-executor-plugin-slurm"
 PACKAGES = ("torch", "torchvision", "snakemake", "wandb", CLUSTER)
 SHARED = Path("/dev/shm")
 SHARED_GB = 1  # recommended size: enough for the images of CIFAR-10
 FREE_GB = 10  # recommended free disk space: the environment alone takes 6 GB
-RECORD_MB = 0.1  # size of a finished run's record, including its offline W&B run
-# Gradients that are timed, as (network, data set, pixels, batch size). In the first, overhead dominates; in the second,
-# arithmetic does, as at the larger scales.
-CALIBRATION = {"quick": ("mlp", "digits", 8, 8), "reduced": ("conv", "fashion_mnist", 14, 64)}
-REFERENCE = {"quick": 1.4e-4, "reduced": 4.9e-3}  # seconds per gradient on the CPU behind the plan's estimates
 
 
 @dataclass(frozen=True)
@@ -86,7 +70,7 @@ def _check_gpus() -> Finding:
     """Name the GPUs, and say why torch cannot use some of them."""
     if not gpus.count_gpus():
         return Finding(
-            "gpu", "none that torch can use; the quick and reduced scales run without", gpus.explain_old_driver()
+            "gpu", "none that torch can use; the scales quick and photographs run without", gpus.explain_old_driver()
         )
     try:
         found = [torch.cuda.get_device_properties(index) for index in range(gpus.count_gpus())]
@@ -160,74 +144,3 @@ def check_storage(results: Path) -> Finding:
     if not os.access(place, os.W_OK):
         advice = f"{place} cannot be written: choose --config results=..."
     return Finding("disk", f"{human_bytes(free)} free for {results}", advice)
-
-
-def time_gradient(name: str, dataset: str, size: int, batch: int, device: str) -> float:
-    """Return the shortest time of a gradient with one thread, in seconds; on a CPU, the CPU time of this process."""
-    about = data.DATASETS[dataset]
-    net = models.build(name, classes=about.classes, channels=about.channels, size=size, seed=0).to(device)
-    images = torch.zeros(batch, about.channels, size, size, device=device)
-    labels = torch.zeros(batch, dtype=torch.long, device=device)
-    step = "net.zero_grad(); torch.nn.functional.cross_entropy(net(images), labels).backward()"
-    wait = f"torch.cuda.synchronize({device!r})"
-    step, clock = (step, time.process_time) if device == "cpu" else (f"{step}; {wait}", time.time)
-    torch.set_num_threads(1)
-    timer = timeit.Timer(step, timer=clock, globals={"net": net, "images": images, "labels": labels, "torch": torch})
-    number, _ = timer.autorange()  # enough repetitions for 0.2 s
-    return min(timer.repeat(5, number)) / number
-
-
-def estimate_costs(plan: Plan, factor: float, device: str) -> Iterator[dict[str, Any]]:
-    """Estimate the cost of each paper's runs here, if a gradient takes `factor` times as long as the plan assumes."""
-    at_once = usable_cores() if device == "cpu" else 1
-    for paper in PAPERS:
-        runs = [run.estimate() for run in plan.default_runs.values() if run.paper == paper]
-        hours = [factor * run.seconds / 3600 for run in runs]
-        memory = at_once * max((run.memory_mb for run in runs), default=0)
-        yield {
-            "scale": plan.scale.name,
-            "paper": paper,
-            "runs": len(runs),
-            "hours": sum(hours),  # computing time on one core or GPU
-            "wall_hours": max(sum(hours) / at_once, max(hours, default=0)),  # at least the longest run
-            "disk_mb": RECORD_MB * len(runs) + memory,  # records, and one checkpoint per running job
-            "memory_mb": memory,
-        }
-
-
-def build_report(root: Path, results: Path) -> dict[str, Any]:
-    """Return the whole report as plain values: the findings, and the cost of every scale."""
-    working = (
-        f"cuda:{index}" if index else "cuda" for index in range(gpus.count_gpus()) if not _explain_gpu_failure(index)
-    )
-    device = next(working, "cpu")
-    # On a GPU, networks as small as these cost only the fixed overhead per gradient.
-    expected = REFERENCE if device == "cpu" else dict.fromkeys(REFERENCE, OVERHEAD["cuda"])
-    slowness = {name: time_gradient(*net, device) / expected[name] for name, net in CALIBRATION.items()}
-    plans = [Plan(scale, (), {"device": device}) for scale in SCALES]
-    rows = [
-        row
-        for plan in plans
-        for row in estimate_costs(plan, slowness.get(plan.scale.name, slowness["reduced"]), device)
-    ]
-    findings = [asdict(one) for one in examine(root, results)]
-    return {"findings": findings, "device": device, "slowness": slowness, "costs": rows}
-
-
-def as_text(found: dict[str, Any]) -> str:
-    """Format the report as text: one line per finding, then the table of costs."""
-    slow = ", ".join(f"{value:.2f} ({name})" for name, value in found["slowness"].items())
-    unit = "core" if found["device"] == "cpu" else "GPU"
-    costs = pd.DataFrame(found["costs"])
-    costs["computing"], costs["in all"] = (costs[name].mul(3600).map(human_time) for name in ("hours", "wall_hours"))
-    costs["disk"], costs["memory"] = (costs[name].mul(1e6).map(human_bytes) for name in ("disk_mb", "memory_mb"))
-    shown = ["scale", "paper", "runs", "computing", "in all", "disk", "memory"]
-    lines = [
-        *(str(Finding(**one)) for one in found["findings"]),
-        "",
-        f"seconds per gradient, against the machine that the plan was measured on: {slow}",
-        "",
-        f"what a scale would cost here, to a factor of two; computing: on one {unit}",
-        costs[shown].to_string(index=False),
-    ]
-    return "\n".join(lines)

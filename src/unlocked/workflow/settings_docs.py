@@ -6,8 +6,9 @@ from collections.abc import Container, Iterable
 from dataclasses import MISSING
 
 from unlocked.papers import PAPERS
-from unlocked.papers.run import PaperScale, Run
-from unlocked.planning.config import ROOT, OwnMethods, ScaleHead, first_line
+from unlocked.papers.run import Run
+from unlocked.planning.config import ROOT, OwnMethods, first_line
+from unlocked.planning.sheet import About, Overrides
 from unlocked.settings import Spec, list_dotted_names, list_fields, list_specs
 from unlocked.workflow.setup import WorkflowSettings
 
@@ -94,13 +95,7 @@ def render_page() -> str:
         parts.append(render_table(*tables, without={*shared} - without_network))
     runtimes = "".join(f"{number}. {first_line(cls)}\n" for number, cls in enumerate(RUNTIMES, 1))
     parts += [RUNTIME, runtimes, render_table(*(list_rows(list_fields(cls)) for cls in RUNTIMES))]
-    scales = [*list_fields(ScaleHead), *list_fields(PaperScale, "<paper>.")]
-    for key, paper in PAPERS.items():
-        scales += [
-            (f"{key}.{name}", spec)
-            for name, spec in list_fields(paper.scale)
-            if name not in list_dotted_names(PaperScale)
-        ]
+    scales = [*list_fields(Overrides), *list_fields(About)]
     parts += [SCALES, render_table(list_rows(scales)), WORKFLOW, render_table(list_rows(list_fields(WorkflowSettings)))]
     return "\n".join(parts)
 
@@ -116,12 +111,8 @@ A value comes from the last of these places that sets it:
 
 1. the default in the table,
 2. `configs/<paper>/training.yaml`,
-3. `configs/<paper>/recipes.yaml`, the paper's settings for single methods, if the scale has `recipes: true`,
-4. `training` in the scale's file,
-5. `adjustments` in the scale's file,
-6. the grid of a figure, table or claim. Here, a setting that the kind of run does not have is an error.
-
-If the grid sets no learning rate, the one in `configs/pilot/<scale>.yaml` is used, if there is one.
+3. the run's row in the [sample sheet](sheets.md). Here, a setting that the kind of run does not have is an error,
+4. `set`.
 
 Numbers also have a generous upper bound, which an error names.
 
@@ -139,8 +130,8 @@ Set them by `runtime.<setting>` in a run's file, by `--runtime <setting>=<value>
 """
 SCALES = """## Scales
 
-A scale is a size of the experiments, described by `configs/scales/<name>.yaml`. To change single values, use
-`--set key=value`, or `--config set="key=value ..."` for Snakemake.
+A scale is a size of the experiments, given by [sample sheets](sheets.md). `--set key=value`, or
+`--config set="key=value ..."` for Snakemake, takes `<paper>.training.<setting>` to override a column, and these.
 """
 WORKFLOW = """## The workflow
 

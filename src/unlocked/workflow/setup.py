@@ -15,6 +15,7 @@ from unlocked.errors import SettingError, choose
 from unlocked.papers import PAPERS
 from unlocked.planning import config, published, study_files
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.sheet import About
 from unlocked.planning.shipped_files import OWN, is_shipped
 from unlocked.planning.study import read_study
 from unlocked.settings import Settings, build, list_dotted_names, setting
@@ -23,15 +24,16 @@ from unlocked.store.integrity import is_full, refuse_impossible
 
 NO_BRACES = r"[^{}]+"  # for folder names, because Snakemake reads braces as wildcards
 TRUTH = {"true": True, "false": False}  # Snakemake passes these words of a command line on as text
-OF_TRAININGS = ("items", "claims", "training", "adjustments", "regimes", "pilot")  # settings that run ids cover
 
 
 @dataclass(frozen=True)
 class WorkflowSettings(Settings):
     """Settings for `--config`, besides those for how runs are executed."""
 
-    scale: str = setting("quick", "name of a file in `configs/scales`: quick, reduced, photographs, gpu, paper")
-    set: tuple[str, ...] = setting((), "changes to the scale's settings, e.g. 'seeds=[0] acid.training.optim.lr=0.05'")
+    scale: str = setting("quick", "quick, photographs, paper, or your own sample sheet, FILE.csv")
+    set: tuple[str, ...] = setting(
+        (), "values in place of the sheet's columns, e.g. 'seeds=[0] acid.training.optim.lr=0.05'"
+    )
     results: str = setting("results", "folder for the run records; its name must not contain braces", pattern=NO_BRACES)
     figures: str = setting(
         "paper_figures", "folder for the tables and figures; its name must not contain braces", pattern=NO_BRACES
@@ -81,7 +83,7 @@ class Setup:
     def format_options(self, without: Container[str] = ()) -> str:
         """Return the settings as options of the `unlocked` command, `without` some of the runtime settings."""
         runtime = {key: value for key, value in self.plan.runtime.items() if key not in without}
-        words = ["--scale", self.plan.scale.name, "--results", str(self.results)]
+        words = ["--scale", self.plan.scale.source, "--results", str(self.results)]
         if self.plan.study:
             words += ["--study", str(self.plan.study.path)]
         if self.plan.overrides:
@@ -96,13 +98,11 @@ class Setup:
 
     def digest_item(self, item: Item, trained: Container[str] = ()) -> str:
         """Return a digest of an item's code, texts and published values, and of its runs once some are `trained`."""
-        scales = self.plan.scale.papers
-        parts: list[Any] = [revision.select_paper(revision.loaded_sources(), item.paper), item, self.plan.scale.seeds]
+        parts: list[Any] = [revision.select_paper(revision.loaded_sources(), item.paper), item]
+        parts += [self.plan.scale.seeds, self.plan.scale.texts]
         if item.paper == CLAIMS:
             parts += [claim.config for claim in self.plan.claims.values()]
             parts += map(published.read_cells, PAPERS)
-        else:
-            parts += [value for key, value in vars(scales[item.paper]).items() if key not in OF_TRAININGS]
         if item.config.kind == "table":
             parts.append(published.digest_values(item.paper, item.id))
         for name in item.possible_runs:
@@ -124,7 +124,7 @@ def read_setup(values: Mapping[str, Any]) -> Setup:
         list_dotted_names(WorkflowSettings) | list_dotted_names(config.OwnMethods) | config.list_runtime_names(*PAPERS)
     )
     for key in runtime:
-        if key.partition(".")[0] in {*PAPERS, *list_dotted_names(config.ScaleHead)}:
+        if key.partition(".")[0] in {*PAPERS, "seeds", *list_dotted_names(About)}:
             raise SettingError("--config", key, f'is a setting of the scale: --config set="{key}=..."')
         choose("--config", key, known)
     settings = _read_settings({key: value for key, value in values.items() if key not in runtime})

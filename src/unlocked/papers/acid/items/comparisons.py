@@ -15,7 +15,7 @@ from unlocked.gossip.topology import GRAPHS
 from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.items.measures import consensus, mean_over_training
+from unlocked.items.measures import consensus
 from unlocked.items.networks import describe_network
 from unlocked.items.output import Canvas, drawn_from
 from unlocked.papers.acid.items.methods import (
@@ -23,10 +23,7 @@ from unlocked.papers.acid.items.methods import (
     NAMES,
     PARTITION_NAMES,
     choose_look_by_rate,
-    color_of_size,
-    has_lower_learning_rate,
     list_colour_shades,
-    look_up_reference,
     name_method,
 )
 
@@ -169,104 +166,3 @@ def learning_rate(numbers: pd.DataFrame, _: Context) -> Canvas:
         ax.remove()
     style.shared_legend(figure, 3)
     return figure
-
-
-MEASURES = {  # in the figure on strength: axis label, and whether it is a ratio to the baseline
-    "distance": ("consensus distance\n/ baseline", True),
-    "loss": ("loss difference\n/ baseline", True),
-    "accuracy": ("workers' accuracy\n$-$ baseline (points)", False),
-}
-
-
-def divide_by_baseline(frames: Frames) -> Frames:
-    """Express every measure relative to the baseline at rate 1 with the same seed, workers, data, pairing and momentum.
-
-    The column `smaller` tells whether the run's learning rate is below that of this baseline.
-    """
-    frames = frames.assign(
-        distance=consensus(frames),
-        loss=mean_over_training(frames, "loss_difference"),
-        accuracy=100 * frames.column("worker_test_accuracy_mean").astype(float),
-    )
-    runs = frames.runs
-    same = ["workers", "data.partition", "pairing", "optim.momentum"]
-    usual = (runs["method"] == "baseline") & (runs["rate"] == 1)
-    baseline = look_up_reference(runs, usual, same, list(MEASURES))
-    return frames.assign(
-        **{
-            key: runs[key] / baseline[key] if ratio else runs[key] - baseline[key]
-            for key, (_, ratio) in MEASURES.items()
-        },
-        smaller=has_lower_learning_rate(runs, usual, same),
-    )
-
-
-def summarise_strengths(context: Context) -> pd.DataFrame:
-    """Return `MEASURES` of the baseline at rate 2 and of A²CiD² by strength.
-
-    There is one row per condition (see `group_by_condition`), number of workers and SGD momentum.
-    """
-    frames = divide_by_baseline(context.frames)
-    tables = []
-    names = {"optim.lr": "learning_rate", "optim.momentum": "sgd_momentum"}
-    by = ["method", "workers", *names, "strength", "smaller"]
-    for title, group in group_by_condition(frames).items():
-        chosen = group.where((group.column("method") == "acid") | (group.column("rate") == 2))
-        table = chosen.summary(by, *MEASURES).sort_values(
-            ["workers", "optim.momentum", "strength"], na_position="first"
-        )
-        tables.append(table.rename(columns=names).assign(condition=title))
-    return pd.concat(tables)
-
-
-@drawn_from(summarise_strengths)
-def strength(numbers: pd.DataFrame, _: Context) -> Canvas:
-    conditions = dict(list(numbers.groupby("condition", sort=False)))
-    values = sorted(numbers["strength"].dropna().unique())
-    figure, axes = style.new(3, len(conditions), height=5.0, squeeze=False, sharex=True, sharey="row")
-    for column, (title, here) in zip(axes.T, conditions.items(), strict=True):
-        for (n, momentum), group in here.groupby(["workers", "sgd_momentum"]):
-            look = {"color": color_of_size(n), "linestyle": "-" if momentum else "--"}
-            look["label"] = f"n = {n}, SGD momentum {momentum:g}"
-            draw_strengths(
-                column, group.assign(x=group["strength"].map(values.index, na_action="ignore").fillna(-1)), look
-            )
-        column[0].set_title(title.replace(", ", ",\n"))
-        column[-1].set(xlabel="strength c of A²CiD²", xticks=range(-1, len(values)))
-        column[-1].set_xticklabels(["twice\nthe rate", *map(format_fraction, values)])
-        column[-1].tick_params(axis="x", pad=8)  # leaves room for the crosses
-    for row, (name, ratio) in zip(axes, MEASURES.values(), strict=True):
-        row[0].set_ylabel(name)
-        for ax in row:
-            ax.axhline(float(ratio), color=COLORS["baseline"], linewidth=0.8, label=NAMES["baseline"])
-            ax.axvline(-0.5, color="0.8", linewidth=0.6)
-        if ratio:
-            row[0].set_yscale("log", nonpositive="mask")  # negative if the average is worse than the workers
-    marks: dict[str, Look] = {
-        "smaller": {"marker": "o", "mfc": "white", "label": "at a smaller learning rate"},
-        "diverged": {"marker": "x", "label": "some runs diverged (below the axis: all)"},
-    }
-    for mark, look in marks.items():
-        if numbers[mark].any():
-            axes[0, 0].plot([], [], linestyle="", markersize=5, color="0.3", **look)
-    style.shared_legend(figure, 3)
-    return figure
-
-
-def group_by_condition(frames: Frames) -> dict[str, Frames]:
-    """Return the runs of each combination of partition and pairing that occurs, keyed by title."""
-    pairings = {"poisson": "", "availability": ", first come first served"}
-    groups = {}
-    for (pairing, suffix), (partition, name) in itertools.product(pairings.items(), PARTITION_NAMES.items()):
-        groups[name + suffix] = frames.select(data__partition=partition, pairing=pairing)
-    return {title: group for title, group in groups.items() if len(group.runs)}
-
-
-def draw_strengths(axes: Sequence[Axes], group: pd.DataFrame, look: Look) -> None:
-    """Draw one measure per panel of a column: the baseline at rate 2 (x = −1), then A²CiD² by strength."""
-    for ax, key in zip(axes, MEASURES, strict=True):
-        draw_means(ax, group["x"], group, key, 1, **look | {"linestyle": "", "label": None})
-        weaker = group[group["x"] >= 0]
-        ax.plot(weaker["x"], weaker[key], linewidth=1.0, **look)
-        smaller = group[group["smaller"]]
-        ax.plot(smaller["x"], smaller[key], "o", markersize=3, mfc="white", color=look["color"], zorder=3)

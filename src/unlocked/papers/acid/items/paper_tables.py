@@ -31,7 +31,7 @@ def table_1(context: Context) -> Table:
     """Show the paper's convergence rates. They are theorems, so only the graph's constants in them are computed."""
     columns = ["method", f"strongly convex{PUBLISHED}", f"non-convex{PUBLISHED}"]
     texts = pd.DataFrame([(method, *rates) for method, rates in RATES.items()], columns=columns)
-    workers = context.settings.largest
+    workers = 64  # the paper's largest ring
     chi1, chi2 = chi("ring", workers)
     notes = (
         f"Published: {context.label} of {context.source}. The transcript garbles a plus sign in the first row and the "
