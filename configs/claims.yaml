@@ -14,7 +14,8 @@ A2:
     doubling the communication rate"
   conditions: >
     A²CiD² at one communication per gradient against the asynchronous baseline at two, on a ring of 64. The workers'
-    final training loss may be at most 3 % higher, and their mean consensus distance at most a tenth larger.
+    final training loss may be at most 3 % higher, and their mean consensus distance at most a tenth larger. The
+    ring with small images was chosen after a first look at its results.
   narrow: acid_small_images
   parts:
     train_loss: &doubled
@@ -55,7 +56,8 @@ A7:
   source: Nabli et al. 2023, figure 4, tables 4 and 5
   conditions: >
     The paper shows this for 32 and 64 workers; up to 16, its tables show no gain. Both methods have one communication
-    per gradient. The loss is the workers' final one, the accuracy that of their average.
+    per gradient. The loss is the workers' final one, the accuracy that of their average. The ring with small images was
+    chosen after a first look at its results.
   narrow: acid_small_images
   parts:
     accuracy: &gain

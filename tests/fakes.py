@@ -32,7 +32,7 @@ from unlocked.report.sources import Sources
 from unlocked.store import integrity, record
 from unlocked.tracking import logger
 
-SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4"]
+SMALL = ["seeds=[0,1]", "acid.training.workers=4"]
 END = {"__typename": "PageInfo", "endCursor": None, "hasNextPage": False}  # the last page of a list on W&B's server
 BUILT = (
     "acid_figure_1",

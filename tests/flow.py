@@ -8,10 +8,7 @@ from typing import Any
 
 from unlocked.planning.config import ROOT
 
-LITTLE = (
-    "seeds=[0] acid.workers=[4] acid.largest=4 acid.horizon=40 acid.training.optim.epochs=60 "
-    "acid.training.evaluation.points=4"
-)
+LITTLE = "seeds=[0] acid.training.workers=4 acid.training.optim.epochs=60 acid.training.evaluation.points=4"
 
 
 def environment(root: Path = ROOT, **more: str) -> dict[str, str]:

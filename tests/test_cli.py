@@ -16,7 +16,7 @@ from unlocked.settings import list_fields
 from unlocked.store import integrity, record
 from unlocked.workflow import settings_docs
 
-FEW = ["--set", "seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=1"]
+FEW = ["--set", "seeds=[0]", "acid.training.workers=4", "acid.training.optim.epochs=1"]
 
 
 def refusal(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> str:

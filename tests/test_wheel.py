@@ -152,7 +152,7 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
 
     All of them write only to the current folder.
     """
-    few = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
+    few = "seeds=[0] acid.training.workers=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
     done = python("-m", "unlocked", "reproduce", "--config", f"set={few}", "acid_figure_1")
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "paper_figures/quick/acid/figure_1.pdf").is_file()
@@ -162,7 +162,7 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
     assert done.returncode == 0, done.stderr
     page = (tmp_path / "results/reduced/report.html").read_text()
     assert "shipped with this version" in page
-    assert all(f'download="{scale}-acid-figure_1.csv"' in page for scale in ("photographs", "reduced"))
+    assert all(f'download="{scale}-acid-figure_1.csv"' in page for scale in ("photographs"))
     assert {path.name for path in tmp_path.iterdir()} <= {"results", "paper_figures", "again", ".snakemake"}
 
 

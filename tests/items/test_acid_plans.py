@@ -1,21 +1,18 @@
 """Tests the plans of the numbered tables and figures of A²CiD², also from the files of earlier releases."""
 
 import functools
-import shutil
-from pathlib import Path
 
 import pytest
 
 from scales import read_plan
-from unlocked.errors import DataError
 from unlocked.papers.acid.cluster import CLUSTER
 from unlocked.planning import config, published
 from unlocked.planning.plan import Plan
+from unlocked.planning.sheet import SCALES
 from unlocked.report.sources import FIGURES, read_runs
 from unlocked.settings import flatten
 
 NUMBERED = [*(f"acid_figure_{k}" for k in range(1, 8)), *(f"acid_table_{k}" for k in range(1, 7))]
-STORED = Path(__file__).parents[1] / "stored" / "f06cba4" / "scales"
 EVERY_RUN = {
     "optim.lr": 0.1,
     "optim.momentum": 0.9,
@@ -76,7 +73,7 @@ def test_the_papers_figures_show_the_runs_of_its_tables():
     assert {plan.runs[run].clock for run in plan.item("acid_table_4").runs} == {CLUSTER}
 
 
-@pytest.mark.parametrize("scale", config.SCALES)
+@pytest.mark.parametrize("scale", SCALES)
 def test_captions_begin_with_whether_the_setting_is_the_papers(scale):
     plan = plan_of(scale)
     for item in (plan.item(name) for name in NUMBERED if plan.item(name).runs):
@@ -107,13 +104,8 @@ def runs_of_table_4(plan):
     return [plan.runs[name] for name in plan.item("acid_table_4").runs]
 
 
-def test_the_strength_is_compared_with_both_ways_of_pairing():
-    plan = Plan("paper", only=["acid_strength"])
-    assert {plan.runs[run].pairing for run in plan.item("acid_strength").runs} == {"poisson", "availability"}
-
-
-@pytest.mark.parametrize("scale", ["reduced", "photographs"])
-def test_the_papers_items_are_shipped_with_their_runs(scale):
+def test_the_papers_items_are_shipped_with_their_runs():
+    scale = "photographs"
     plan = plan_of(scale)
     shipped = {*read_runs(FIGURES / scale / "runs.csv").index}
     for item in map(plan.item, NUMBERED):
@@ -122,49 +114,6 @@ def test_the_papers_items_are_shipped_with_their_runs(scale):
 
 
 # Files of earlier releases
-
-
-@pytest.fixture
-def scales(tmp_path, monkeypatch):
-    """A copy of the folder with the scale files, which plans read."""
-    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
-    monkeypatch.setattr(config, "CONFIGS", configs)
-    return configs / "scales"
-
-
-@pytest.mark.parametrize("scale", ["quick", "reduced", "photographs"])
-def test_earlier_scales_keep_their_data(scale, scales):
-    """No item needs another data set than it does today."""
-    then = ["seeds=[0,1]", "acid.workers=[4,16,64]", "acid.large.workers=[16,64]"]
-    today = Plan(scale, then, only=NUMBERED) if scale == "quick" else plan_of(scale)
-    shutil.copy(STORED / f"{scale}.yaml", scales)
-    earlier = Plan(scale, only=NUMBERED)
-    assert {run.data.name for run in earlier.runs.values()} == {run.data.name for run in today.runs.values()}
-
-
-MINE = """
-format: {}
-acid:
-  items:
-    figure_4: {{ title: mine, seeds: 1 }}
-    table_2: {{ title: "${{acid.items.figure_4.title}}, too" }}
-"""
-
-
-def test_only_earlier_formats_are_renumbered(scales):
-    """Overrides on the command line always mean today's numbers."""
-
-    def changes(number, *overrides):
-        (scales / "mine.yaml").write_text(MINE.format(number))
-        return config.load_scale("mine", overrides).acid.items
-
-    assert changes(3) == {"figure_4": {"title": "mine", "seeds": 1}, "table_2": {"title": "mine, too"}}
-    assert changes(2, "acid.items.figure_4.title=today") == {
-        "figure_3": {"seeds": 1},
-        "figure_4": {"title": "today"},
-    }
-    with pytest.raises(DataError, match="has format 4, and this version reads 1 to 3: update unlocked"):
-        changes(4)
 
 
 def test_added_values_of_removed_tables_are_left_out(tmp_path, monkeypatch):
@@ -185,14 +134,17 @@ def test_added_values_of_removed_tables_are_left_out(tmp_path, monkeypatch):
     assert [value["item"] for value in published.read_user_values("acid")] == [*filter(None, tables.values())]
 
 
-@pytest.mark.parametrize("scale", ["paper", "gpu"])
-def test_the_papers_cells_gossip_as_released_unless_that_is_turned_off(scale):
+def test_the_papers_cells_gossip_as_released_unless_that_is_turned_off():
     def list_behaviours(plan, item):
         runs = (plan.runs[name] for name in plan.items[item].runs)
         return {
             (run.gradient_read, run.fixed_count, run.in_turn, run.init) for run in runs if run.method != "allreduce"
         }
 
+    off = ["gradient_read=event", "fixed_count=false", "in_turn=false", "init=common", "dynamics=exact"]
     plain = {("event", False, False, "common")}
-    assert list_behaviours(read_plan(scale), "acid_table_4") == {("stored", True, True, "mean_of_independent")}
-    assert list_behaviours(Plan(scale, ["acid.as_released=false"], only=["acid_table_4"]), "acid_table_4") == plain
+    assert list_behaviours(read_plan("paper"), "acid_table_4") == {("stored", True, True, "mean_of_independent")}
+    assert (
+        list_behaviours(Plan("paper", [f"acid.training.{text}" for text in off], only=["acid_table_4"]), "acid_table_4")
+        == plain
+    )

@@ -12,9 +12,7 @@ from unlocked.items import latex
 from unlocked.items.table import Table
 from unlocked.planning.config import ROOT
 
-BUILT = sorted(
-    path for scale in ("reduced", "photographs") for path in (ROOT / "paper_figures" / scale).glob("*/*.tex")
-)
+BUILT = sorted(path for scale in ("photographs",) for path in (ROOT / "paper_figures" / scale).glob("*/*.tex"))
 needs_latex = pytest.mark.skipif(shutil.which("pdflatex") is None, reason="pdflatex is not installed")
 WIDE = Table(
     ("setting", *(f"a long header of column {k}" for k in range(9))),

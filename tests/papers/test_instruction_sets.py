@@ -39,20 +39,22 @@ def test_gradients_are_right_on(name: str) -> None:
 
 def nets() -> Iterator[tuple]:
     """Yield the convolutional networks of both papers at all widths, laid out as in trainings, each with its name."""
-    from unlocked.papers import PAPERS
+    from scales import make_quick_run
     from unlocked.papers.acid import common
     from unlocked.papers.forward_gradient import network
-    from unlocked.planning import config
     from unlocked.vision.networks import IN_BLOCKS
 
     data = SimpleNamespace(classes=10, channels=3, size=SIZE)
-    scale = config.load_scale("quick")
-    acid, forward = (config.RunFactory(PAPERS[paper], scale, {}) for paper in ("acid", "forward_gradient"))
     for width in WIDTHS:
         for name in ("conv", "resnet18", "resnet50"):
-            yield f"{name} {width}", common.build_model(acid.run({"model.name": name, "model.width": width}), data)
+            yield (
+                f"{name} {width}",
+                common.build_model(make_quick_run("acid", {"model.name": name, "model.width": width}), data),
+            )
         for name, heads in [*((name, "cnn") for name in IN_BLOCKS), ("resnet18_2", "copy")]:
-            run = forward.run({"model.name": name, "model.width": width, "auxiliary": heads, "target": "local"})
+            run = make_quick_run(
+                "forward_gradient", {"model.name": name, "model.width": width, "auxiliary": heads, "target": "local"}
+            )
             net = network.build(run, data)
             network.apply_runtime_(net, run)
             yield f"{name} {heads} {width}", net

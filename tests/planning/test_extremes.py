@@ -18,8 +18,8 @@ from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import config, resources
-from unlocked.planning.config import ScaleHead
 from unlocked.planning.plan import Plan
+from unlocked.planning.sheet import About, Overrides
 from unlocked.settings import Settings, Spec, list_dotted_names, list_fields, list_specs
 from unlocked.store import integrity, record
 from unlocked.training import runner
@@ -38,7 +38,7 @@ def numbers(cls: type[Settings]) -> Iterator[tuple[str, Spec]]:
             yield f"{cls.__name__}.{spec.name}", spec
 
 
-@pytest.mark.parametrize("cls", [*KINDS, *(paper.scale for paper in PAPERS.values()), ScaleHead])
+@pytest.mark.parametrize("cls", [*KINDS, About, Overrides])
 def test_every_number_has_a_range(cls: type[Settings]) -> None:
     for name, spec in numbers(cls):
         low = (spec.rule.above, spec.rule.least)
@@ -60,7 +60,6 @@ REFUSED: list[dict[str, Any]] = [  # out of range, invalid, or more than the mac
     QUADRATIC | {"quadratic.horizon": 1e9},
     FORWARD | {"model.width": 64, "optim.batch_size": 1024},
 ]
-LISTS = ["forward_gradient.widths=[]", "acid.workers=[]", "seeds=[]"]
 
 
 @pytest.mark.parametrize("asked", REFUSED, ids=str)
@@ -81,12 +80,6 @@ def test_what_cannot_be_is_one_line(
     (line,) = capsys.readouterr().err.splitlines()
     assert line.startswith(("unlocked: run = ", *(f"unlocked: {name.rpartition('.')[0] or name}" for name in asked)))
     assert [one.name for one in tmp_path.iterdir()] == ["run.yaml"]
-
-
-@pytest.mark.parametrize("change", LISTS)
-def test_lists_that_items_need_are_not_empty(change: str) -> None:
-    with pytest.raises(SettingError, match="must not be empty"):
-        config.load_scale("quick", [change])
 
 
 ACCEPTED: list[dict[str, Any]] = [

@@ -15,7 +15,7 @@ from unlocked.report import costs
 from unlocked.store.integrity import folder_of
 
 HEADER = "s\th:m:s\tmax_rss\tmax_vms\tmax_uss\tmax_pss\tio_in\tio_out\tmean_load\tcpu_time\n"
-FEW = ["acid.items.engines.on_request=false", "seeds=[0]", "acid.workers=[4]", "acid.largest=4"]
+FEW = ["acid.items.engines.on_request=false", "seeds=[0]", "acid.training.workers=4"]
 TRAINING = 120.0  # seconds per run
 DRAWING = 6.0  # seconds to draw each item
 

@@ -98,9 +98,9 @@ def test_claims_and_their_evidence_link_both_ways(page: str, read: Reader) -> No
 
 
 def test_the_nearest_setup_comes_first_and_the_users_is_open(page: str) -> None:
-    assert re.findall(r"Scale: (\w+)", section(page, "forward_gradient_table_8")) == ["paper", "photographs", "reduced"]
+    assert re.findall(r"Scale: (\w+)", section(page, "forward_gradient_table_8")) == ["paper", "photographs"]
     table = section(page, "acid_table_4")
-    assert re.findall(r"Scale: (\w+)", table) == ["photographs", "reduced", "quick"]
+    assert re.findall(r"Scale: (\w+)", table) == ["photographs", "quick"]
     assert "two &amp; more" in table.partition('<details class="more" open>')[2]
 
 

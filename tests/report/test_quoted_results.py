@@ -28,7 +28,7 @@ def read_page(name):
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory):
     folder = tmp_path_factory.mktemp("shipped")  # without the scales that were built in the checkout
-    for name in ("partial", "photographs", "reduced"):
+    for name in ("partial", "photographs"):
         (folder / name).symlink_to(FIGURES / name)
     return Sources(plan_scale("photographs"), folder / "results", folder)
 
@@ -82,7 +82,7 @@ def test_one_verdict_everywhere(sources, page, monkeypatch):
 
 def test_no_shipped_table_has_an_error_message():
     for path in FIGURES.glob("*/claims/*.csv"):
-        if path.parts[-3] in ("photographs", "reduced"):
+        if path.parts[-3] in ("photographs"):
             assert not pd.read_csv(path)["reason"].str.contains(r"[{}]|must be", na=False).any(), path
 
 

@@ -16,7 +16,7 @@ from unlocked.report.sources import Sources, read_runs
 from unlocked.store import archive, integrity, record
 from unlocked.training import runner
 
-FEW = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=2"]
+FEW = ["seeds=[0]", "acid.training.workers=4", "acid.training.optim.epochs=2"]
 
 
 @pytest.fixture(scope="module")
@@ -104,7 +104,7 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
 
 def test_a_call_with_other_seeds_takes_nothing_out(tmp_path: Path) -> None:
     """The scale's table keeps the runs that other calls have added."""
-    both = Plan("quick", ["acid.workers=[4]", "acid.largest=4"], {"wandb": "disabled"}, ["acid_figure_1"])
+    both = Plan("quick", ["acid.training.workers=4"], {"wandb": "disabled"}, ["acid_figure_1"])
     names = list(both.runs)
     runner.train([both.runs[names[0]], both.runs[names[-1]]], tmp_path)
     path = tmp_path / "quick" / "runs.csv"

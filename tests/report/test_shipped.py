@@ -2,7 +2,6 @@
 
 import json
 import shutil
-from collections import Counter
 from pathlib import Path
 
 import pandas as pd
@@ -17,43 +16,38 @@ from unlocked.planning.shipped_files import list_packs, read_packed_ids
 from unlocked.report import gallery, runs_table
 from unlocked.report.sources import Sources, describe_item, read_runs
 from unlocked.store.integrity import folder_of
-from unlocked.tracking import sync
 
 FIGURES = ROOT / "paper_figures"
 ONLY_SHIPPED = Path("paper_figures")  # in the folder of the tests, without the scales that a user has built
-TABLE = pd.read_csv(FIGURES / "reduced" / "runs.csv")
 
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory: pytest.TempPathFactory) -> Sources:
-    """Return the sources of the reduced scale as shipped, without records."""
-    return Sources(read_plan("reduced"), tmp_path_factory.mktemp("nothing"), ONLY_SHIPPED)
+    """Return the sources of the scale photographs as shipped, without records."""
+    return Sources(read_plan("photographs"), tmp_path_factory.mktemp("nothing"), ONLY_SHIPPED)
 
 
 def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    """Without records, `unlocked claims` prints the shipped verdicts, and one line says so."""
-    assert cli.main(["claims", "--scale", "reduced", "--results", str(tmp_path), "--json"]) == 0
+    """Without records, `unlocked claims` judges the shipped runs."""
+    assert cli.main(["claims", "--scale", "photographs", "--results", str(tmp_path), "--json"]) == 0
     printed = capsys.readouterr()
-    known = pd.read_csv(FIGURES / "reduced" / "claims" / "verdicts.csv")
+    known = pd.read_csv(FIGURES / "photographs" / "claims" / "verdicts.csv")
     assert [row["verdict"] for row in json.loads(printed.out)] == known["verdict"].tolist()
-    assert "shipped with this version" in printed.err
 
 
-@pytest.mark.parametrize("scale", ["reduced", "photographs", "paper"])
+@pytest.mark.parametrize("scale", ["photographs", "paper"])
 def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
     own = Sources(read_plan(scale), tmp_path, ONLY_SHIPPED)
     with_history = {name for name, one in own.mirrored.items() if len(one.history)}
     listed = read_runs(own.table_of_runs)["history"].filter(own.plan.runs)
     assert with_history == {*listed.index}
-    marks = Counter(sync.choose_history_tag(one, own) for one in own.mirrored.values())
     first = [*own.finished, *own.load_unfinished(own.plan.runs)]
-    assert marks == Counter({"": len(first), "history:retrained": len(own.retrained)})
     digests = {one.run_id: runs_table.digest_history(one.history) for one in first}
-    assert digests == listed.drop([*own.retrained]).to_dict()
+    assert digests == listed.to_dict()
 
 
-@pytest.mark.parametrize("folder", ["reduced", "photographs", "partial/paper"])
+@pytest.mark.parametrize("folder", ["photographs", "partial/paper"])
 def test_no_shipped_archive_is_replaced_whole_by_later_ones(folder):
     """Such an archive only takes room in every clone and wheel: delete it."""
     later = set()
@@ -100,7 +94,7 @@ def test_a_gallery_links_to_our_figure_of_the_papers_scale_if_it_lacks_its_own(t
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:
     with pytest.raises(DataError, match="stays as it is"):
-        runs_table.write(sources, FIGURES / "reduced" / "runs.csv")
+        runs_table.write(sources, FIGURES / "photographs" / "runs.csv")
 
 
 def test_a_record_counts_before_a_table(tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ from unlocked.training import runner
 from unlocked.workflow.choice import choose_work
 from unlocked.workflow.setup import read_setup
 
-SMALL = ["seeds=[0,1]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=4"]
+SMALL = ["seeds=[0,1]", "acid.training.workers=4", "acid.training.optim.epochs=4"]
 SMALL += ["acid.training.data.train_limit=128", "acid.training.evaluation.points=4"]
 ITEMS = ["acid_table_4", "acid_figure_4", "acid_agreement"]
 RING = "acid_table_4 graph=ring workers=4"

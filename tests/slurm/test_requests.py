@@ -9,7 +9,7 @@ import flow
 
 pytest.importorskip("snakemake_executor_plugin_slurm")
 
-LITTLE = "seeds=[0] acid.workers=[4] acid.largest=4"
+LITTLE = "seeds=[0] acid.training.workers=4"
 # Each of these options replaces what the profile says under its name.
 OPTIONS = ("--set-resources", "train:gpu_model=a100", "--resources", "licences=1", "--retries", "0")
 PROGRAMS = {

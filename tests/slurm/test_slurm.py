@@ -25,7 +25,7 @@ TYPED = ("--set-resources", "train:gpu_model=a100", "train:gpu=1")
 SCRIPT = Path(__file__).with_name("one_node.sh")
 ITEMS = ("acid_figure_1", "forward_gradient_figure_4")
 LITTLE = (
-    "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=2 acid.training.evaluation.points=2 "
+    "seeds=[0] acid.training.workers=4 acid.training.optim.epochs=2 acid.training.evaluation.points=2 "
     "forward_gradient.training.optim.epochs=0.5 forward_gradient.training.evaluation.points=1"
 )
 LIMITED = re.search(r"`(--set-resources train:runtime.*?)`", (flow.ROOT / "docs/cluster.md").read_text())[1].split()

@@ -197,7 +197,7 @@ def test_an_incomplete_wandb_run_is_never_browsed(three, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("scale", ["reduced", "photographs", "paper"])
+@pytest.mark.parametrize("scale", ["photographs", "paper"])
 def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
     """The server gets every planned run of the shipped table, with all steps of its history and its final accuracy."""
     monkeypatch.setattr(revision, "find_edits", dict)  # also in a checkout with edits

@@ -229,7 +229,7 @@ def test_a_comparison_names_every_run(pack, folder, plan, results, tmp_path, mon
 
 def test_after_an_edit_no_old_number_is_shown_and_all_is_packed(pack, results, tmp_path, monkeypatch):
     def look(**runtime):
-        few = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=1"]
+        few = ["seeds=[0]", "acid.training.workers=4", "acid.training.optim.epochs=1"]
         return Sources(Plan("quick", few, {"wandb": "disabled", **runtime}, ["acid_table_4"]), results, tmp_path)
 
     def list_shown(sources):

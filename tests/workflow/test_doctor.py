@@ -76,7 +76,7 @@ def test_a_slow_machine_takes_longer(monkeypatch: pytest.MonkeyPatch) -> None:
     It is at least that of the longest run. On a GPU runs are trained one after the other.
     """
     monkeypatch.setattr(doctor, "usable_cores", lambda: 4)
-    few = plan.Plan("quick", ["seeds=[0]", "acid.workers=[4]", "acid.largest=4"])
+    few = plan.Plan("quick", ["seeds=[0]", "acid.training.workers=4"])
     one, three, gpu = (next(doctor.estimate_costs(few, *on)) for on in ((1.0, "cpu"), (3.0, "cpu"), (1.0, "cuda")))
     assert three["hours"] == pytest.approx(3 * one["hours"])
     assert one["hours"] / 4 <= one["wall_hours"] <= one["hours"] == gpu["wall_hours"]

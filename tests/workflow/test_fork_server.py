@@ -15,7 +15,7 @@ from unlocked.planning.plan import Plan
 from unlocked.store import record
 from unlocked.workflow.fork_client import ADDRESS
 
-LITTLE = ["seeds=[0]", "acid.workers=[4]", "acid.largest=4", "acid.training.optim.epochs=20"]
+LITTLE = ["seeds=[0]", "acid.training.workers=4", "acid.training.optim.epochs=20"]
 CODE = """
 import os, sys
 from unlocked.planning import plan

@@ -22,7 +22,7 @@ from unlocked.planning import config
 from unlocked.store import record
 from unlocked.workflow.setup import read_setup
 
-TINY = "seeds=[0] acid.workers=[4] acid.largest=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
+TINY = "seeds=[0] acid.training.workers=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
 TINY_CLAIMS = TINY + (
     " acid.workers=[4,8] acid.largest=8 acid.straggler_workers=4"
     " forward_gradient.widths=[0.03125,0.0625] forward_gradient.tangents=1"

@@ -30,6 +30,7 @@ from unlocked.plugins import load_plugins
 from unlocked.settings import build, list_dotted_names, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
+SCALED = ("data.name", "model.width")  # settings in which a run may differ from the cell that it stands for
 NO_ROW = "the sheet has no row for it"
 
 
@@ -80,6 +81,8 @@ class Plan:
         for name in self.runtime:
             choose("runtime", name, sorted(list_runtime_names(*PAPERS) | list_dotted_names(config.OwnMethods)))
         self.scale = load_scale(scale, self.overrides)
+        for paper in PAPERS:  # refuses wrong runtime settings even if nothing is trained
+            config.complete_run(paper, {}, self._select_runtime(paper))
         self.possible_runs: dict[str, Run] = {}  # also those that are trained only if they are asked for
         self.claims: dict[str, Claim] = {}  # empty unless an item about claims is included
         self._entries = {
@@ -116,10 +119,12 @@ class Plan:
                     raise DataError(f"{row.place}: {error}") from None
         return rows
 
+    def _select_runtime(self, paper: str) -> dict[str, Any]:
+        return {f"runtime.{key}": value for key, value in self.runtime.items() if key in list_runtime_names(paper)}
+
     def _list_shared(self, paper: str) -> dict[str, Any]:
         """Return the settings that the call gives to all runs of a paper."""
-        runtime = {f"runtime.{key}": value for key, value in self.runtime.items() if key in list_runtime_names(paper)}
-        return {**self.scale.columns[paper], **runtime, "scale": self.scale.name}
+        return {**self.scale.columns[paper], **self._select_runtime(paper), "scale": self.scale.name}
 
     def find_shared_settings(self, paper: str) -> dict[str, Any]:
         """Return the settings in which all rows of the paper's tables agree, as far as their kinds have them."""
@@ -202,6 +207,9 @@ class Plan:
         """Return a cell with the runs of its row, or with the reason why it cannot be trained."""
         if row is None:
             return replace(cell, refusal=NO_ROW)
+        for key, value in self.scale.columns[row.paper].items():
+            if key not in SCALED and cell.settings.get(key, value) != value:
+                return replace(cell, refusal=f"`set` makes {key} {value}")
         try:
             runs, possible = self._list_runs([row])
         except SettingError as error:

@@ -76,7 +76,7 @@ class Finding:
     @property
     def setting(self) -> str:
         """What the tested parts were judged on."""
-        return join_words(dict.fromkeys(one.setting for one in self.comparisons if one.is_tested))
+        return " and ".join(dict.fromkeys(one.setting for one in self.comparisons if one.is_tested))
 
     @functools.cached_property
     def shown_in(self) -> list[str]:
@@ -167,6 +167,11 @@ def _compare(key: str, name: str, setups: Sequence[tuple[Sources, Frames]]) -> I
     """Yield a part of a claim as each setup judges it. The last one has the narrow nets."""
     paper = setups[0][0]
     part = paper.plan.claims[key].parts[name]
+    if part.computed:  # the shipped table has the result, which takes seconds
+        rows = claims.read(FIGURES / "photographs" / CLAIMS / "verdicts.csv").fillna({"printed_refusal": ""})
+        [row] = rows[(rows["id"] == key) & (rows["part"] == name)].to_dict("records")
+        yield Comparison(claims.describe_part(row | {"runs": ()}), NO_TRAINING, paper, paper.plan.items[VERDICTS])
+        return
     stand_in = paper.plan.claims[key].config.narrow
     for sources, frames in setups:
         is_narrow = sources is setups[-1][0]
@@ -175,8 +180,7 @@ def _compare(key: str, name: str, setups: Sequence[tuple[Sources, Frames]]) -> I
             sources, frames, target = paper, _gather_runs(paper, stand_in), stand_in
             pairs = part.find_pairs(paper.plan.items[stand_in].curves)
         judged = claims.describe_part(claims.judge_part(sources.plan.claims[key], name, frames, pairs))
-        setting = NO_TRAINING if part.computed else NARROW_NETS if is_narrow else OWN_SETTING
-        yield Comparison(judged, setting, sources, sources.plan.items[target])
+        yield Comparison(judged, NARROW_NETS if is_narrow else OWN_SETTING, sources, sources.plan.items[target])
 
 
 def _list_other_precisions(sources: Sources) -> list[Sources]:

@@ -7,9 +7,8 @@ from typing import Any
 from torch import Tensor
 
 from comparison import train_here
-from unlocked.papers import PAPERS
+from scales import make_quick_run
 from unlocked.papers.forward_gradient.training import ForwardTraining
-from unlocked.planning import config
 from unlocked.store import record
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
@@ -25,15 +24,10 @@ TINY: dict[str, Any] = {
 }
 
 
-@functools.cache
-def bases() -> config.RunFactory:
-    overrides = [f"forward_gradient.training.{key}={value}" for key, value in TINY.items()]
-    return config.RunFactory(PAPERS["forward_gradient"], config.load_scale("quick", overrides), {"wandb": "disabled"})
-
-
 def tiny(**settings: Any) -> Any:
     """Return a run of six steps on the digits. Names of settings have double underscores instead of dots."""
-    return bases().run({key.replace("__", "."): value for key, value in settings.items()})
+    dotted = {key.replace("__", "."): value for key, value in settings.items()}
+    return make_quick_run("forward_gradient", dotted, TINY | {"runtime.wandb": "disabled"})
 
 
 @functools.cache

@@ -12,7 +12,6 @@ from torch import nn
 from comparison import assert_survives_stops
 from papers.forward_gradient.runs import advance, digits, fresh, parameters, recorded, tiny
 from unlocked.errors import SettingError
-from unlocked.papers import PAPERS
 from unlocked.papers.forward_gradient import network
 from unlocked.planning import config
 from unlocked.vision import networks
@@ -132,7 +131,7 @@ def test_schedules() -> None:
 
 def test_details_of_the_released_code() -> None:
     """The paper's scale uses the options `as_released`; they change a run's id, and runs with them train."""
-    paper = config.RunFactory(PAPERS["forward_gradient"], config.load_scale("paper"), {}).run({}).model
+    paper = config.complete_run("forward_gradient", {}).model
     assert (paper.init, paper.auxiliaries) == ("as_released", "as_released")
     usual, released = (
         {"guess": "ntk", "auxiliary": "mlp", "model__init": name, "model__auxiliaries": name}
@@ -283,9 +282,7 @@ def test_cells_of_the_papers_settings_train(tmp_path: Path, cell: dict[str, Any]
         "measure.batches": 1,
         "measure.batch_size": 4,
     }
-    run = config.RunFactory(PAPERS["forward_gradient"], config.load_scale("paper"), {"wandb": "disabled"}).run(
-        small | cell
-    )
+    run = config.complete_run("forward_gradient", small | cell | {"runtime.wandb": "disabled"})
     assert run.model.width == 1
     pixels = torch.randint(256, (10, 3, 32, 32), generator=torch.Generator().manual_seed(0)).byte()
     labels = torch.arange(10)

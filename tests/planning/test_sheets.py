@@ -1,0 +1,131 @@
+"""Tests sample sheets: a user's own, as spreadsheets save them, and with mistakes."""
+
+import csv
+import io
+import re
+from pathlib import Path
+
+import pytest
+
+from scales import read_plan
+from unlocked import cli
+from unlocked.errors import DataError, SettingError
+from unlocked.planning.plan import Plan
+from unlocked.planning.sheet import FOLDER
+from unlocked.store import record
+
+RING = "acid_table_4 graph=ring workers=4"
+BOTH = f"{RING} method=acid; acid_figure_4 method=acid workers=4"
+SHARED = {"workers": 4, "data.name": "digits", "model.name": "mlp", "optim.lr": 0.02, "optim.epochs": 0.5}
+ROWS = [
+    ["cells", "seeds", "more_seeds", "method", *SHARED, "optim.milestones", "optim.batch_size", "remark"],
+    [BOTH, "0 1", "2", "acid", *SHARED.values(), "[0.5 0.9]", 8, "ours, für 4"],
+    [f"{RING} method=baseline", "0", "", "baseline", *SHARED.values(), "", 8, ""],
+]
+
+
+def write(path, rows=ROWS, separator=",", mark=".", encoding="utf-8"):
+    text = io.StringIO()
+    cells = ([re.sub(r"(?<=\d)\.", mark, str(cell)) for cell in row] for row in rows)
+    csv.writer(text, delimiter=separator).writerows(cells)
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(text.getvalue(), encoding=encoding, newline="")
+    return str(path)
+
+
+def test_a_users_sheet_is_a_scale(tmp_path):
+    plan = Plan(write(tmp_path / "mine.csv"))
+    assert plan.scale.name == "mine"
+    assert sorted((run.method, run.seed) for run in plan.runs.values()) == [("acid", 0), ("acid", 1), ("baseline", 0)]
+    assert len(plan.possible_runs) == 4
+    assert {run.optim.milestones for run in plan.runs.values()} == {(0.5, 0.9), (0.5, 0.75)}
+    assert [len(cell.runs) for cell in plan.item("acid_table_4").cells if cell.runs] == [1, 2]
+    assert {*plan.item("acid_figure_4").runs} < {*plan.item("acid_table_4").runs}
+    assert "acid_learning_rate" not in plan.default_items
+
+
+@pytest.mark.slow
+def test_the_workflow_builds_a_users_sheet(tmp_path, start_command):
+    write(tmp_path / "mine.csv")
+    call = start_command("reproduce", "--cores", 1, "--config", "scale=mine.csv", "wandb=disabled", cwd=tmp_path)
+    _, errors = call.communicate(timeout=600)
+    assert call.returncode == 0, errors
+    records = [record.load(path.parent) for path in tmp_path.glob("results/mine/acid/*/summary.json")]
+    [baseline] = [one for one in records if one.run.method == "baseline"]
+    assert len(records) == 3
+    assert (
+        f"{100 * baseline.summary['metrics']['test_accuracy']:.1f}"
+        in (tmp_path / "paper_figures/mine/acid/table_4.md").read_text()
+    )
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"separator": ";", "mark": ",", "encoding": "utf-8-sig"},
+        {"separator": "\t"},
+        {"mark": ","},
+        {"rows": [ROWS[0], [""] * 12, ROWS[1], [], ROWS[2], [""] * 12]},
+    ],
+    ids=["German Excel", "tabs", "quoted decimal commas", "empty rows"],
+)
+def test_a_sheet_from_a_spreadsheet_gives_the_same_runs(options, tmp_path):
+    plain, saved = write(tmp_path / "a" / "mine.csv"), write(tmp_path / "b" / "mine.csv", **options)
+    assert Plan(saved).possible_runs.keys() == Plan(plain).possible_runs.keys()
+
+
+@pytest.mark.parametrize(
+    ("column", "value"),
+    [
+        ("optim.lr", "fast"),
+        ("workers", "0"),
+        ("seeds", "0,1"),
+        ("seeds", ""),
+        ("cells", ""),
+        ("cells", "acid_table_9 workers=4"),
+        ("cells", "acid_table_4 workers=5"),
+        ("cells", f"{RING} method=acid"),
+        ("cells", "acid_table_4 workers=8; forward_gradient_table_3 guess=global"),
+        ("method", "magic"),
+    ],
+)
+def test_a_mistake_names_its_row_and_column(column, value, tmp_path, capsys):
+    wrong = [value if name == column else cell for name, cell in zip(ROWS[0], ROWS[2], strict=True)]
+    assert cli.main(["plan", "--scale", write(tmp_path / "mine.csv", [*ROWS[:2], wrong])]) == 2
+    [line] = capsys.readouterr().err.splitlines()
+    assert "mine.csv, row 3" in line
+    assert column in line
+
+
+def test_a_column_that_is_no_setting_or_has_no_effect_is_refused(tmp_path):
+    with pytest.raises(DataError, match=r"optim\.rl.*optim\.lr"):
+        Plan(write(tmp_path / "mine.csv", [["cells", "seeds", "optim.rl"], [RING, 0, 1]]))
+    with pytest.raises(SettingError, match=r"row 2.*graph"):
+        Plan(write(tmp_path / "mine.csv", [["cells", "seeds", "method", "graph"], [RING, 0, "allreduce", "ring"]]))
+
+
+def test_a_sheet_cannot_pass_for_one_of_ours(tmp_path):
+    with pytest.raises(SettingError, match="other than"):
+        Plan(write(tmp_path / "paper.csv"))
+
+
+@pytest.mark.parametrize("name", ["reduced", "gpu"])
+def test_a_former_scale_names_its_upgrade(name):
+    with pytest.raises(SettingError, match="CHANGELOG"):
+        Plan(name)
+
+
+def test_an_exported_sheet_has_the_ids_of_its_scale_file():
+    """The sheet has some rows of what the command of the changelog writes for `reduced`."""
+    plan = Plan(str(Path(__file__).parents[1] / "stored" / "exported" / "reduced.csv"))
+    assert {*plan.runs} == {row.strip() for row in (Path(plan.scale.source).parent / "ids.txt").read_text().split()}
+
+
+@pytest.mark.parametrize("scale", ["quick", "photographs", "paper"])
+def test_every_published_accuracy_has_a_row(scale):
+    plan = read_plan(scale)
+    tables = [item for item in plan.items.values() if item.config.kind == "table" and item.config.label]
+    cells = [cell for item in tables for cell in item.cells if cell.metric == "accuracy"]
+    assert len(cells) == 510
+    assert all(cell.possible for cell in cells)
+    assert sorted(path.name for path in (FOLDER / scale).glob("*.csv")) == ["acid.csv", "forward_gradient.csv"]
