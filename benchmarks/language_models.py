@@ -1,6 +1,6 @@
 """Compares the ways to fine-tune a pretrained language model: time, memory, and the loss after equal time.
 
-Run `python benchmarks/language_models.py`; it takes 20 minutes of one core, needs the extra `frameworks`, and
+Run `python benchmarks/language_models.py`; it takes half an hour of one core, needs the extra `frameworks`, and
 downloads two models. It writes `benchmarks/results/language_models.json` and `language_models.md`.
 """
 
@@ -36,8 +36,12 @@ METHODS = {
     "random guess, forward mode": Method("global", "random", "weight", per_block=True, mode="forward_mode"),
     "random guess, finite differences": Method("global", "random", "weight", per_block=True, mode="finite_differences"),
 }
-RATES = (0.001, 0.003, 0.01)
-RATES_FOR_NOISE = (0.0003, 0.001, 0.003)
+RATES = {  # around the best ones of a first trial
+    PEER: (0.001, 0.003, 0.01),
+    "local learning": (0.0003, 0.001, 0.003),
+    "local guess": (0.001, 0.003, 0.01),
+    **{name: (0.003, 0.01, 0.03) for name in METHODS if "random" in name},
+}
 HELD_OUT = 8  # batches that choose the rate, and as many for the reported loss
 
 
@@ -128,8 +132,7 @@ def train(name: str, lr: float, seed: int, batches: list[Tensor], seconds: float
 def compare_losses(options: argparse.Namespace) -> Iterator[dict[str, object]]:
     batches = load_batches(TRAINED)
     yield {"method": "before training", "loss": evaluate(load_model(TRAINED), batches[HELD_OUT : 2 * HELD_OUT])}
-    for name in (PEER, *METHODS):
-        rates = RATES_FOR_NOISE if "random" in name else RATES
+    for name, rates in RATES.items():
         tried = [train(name, lr, 0, batches, options.seconds) for lr in rates]
         best = min(tried, key=lambda run: run["validation"])
         runs = [best, *(train(name, best["rate"], seed, batches, options.seconds) for seed in range(1, options.seeds))]
@@ -145,12 +148,13 @@ def compare_costs(title: str, options: argparse.Namespace) -> Iterator[dict[str,
         model = load_model(title)
         steps[name] = partial(prepare(model, name, torch.optim.SGD(model.parameters(), 1e-5)), tokens)
     times = pages.race(steps, options.turns)
-    peaks = {name: peak_bytes(step) for name, step in steps.items()}
+    weights = sum(parameter.nbytes for parameter in model.parameters())
+    peaks = {name: weights + peak_bytes(step) for name, step in steps.items()}
     for name in steps:
         row = {"model": title.partition("/")[2], "method": name, "CPU": pages.ratio(times[name], times[PEER])}
         row |= {"memory": peaks[name] / peaks[PEER], "CPU to MeZO": pages.ratio(times[name], times[MEZO])}
-        row |= {"memory to MeZO": peaks[name] / peaks[MEZO], "seconds": median(times[name]), "MiB": peaks[name] / 2**20}
-        yield row
+        row |= {"memory to MeZO": peaks[name] / peaks[MEZO], "seconds": median(times[name])}
+        yield row | {"MiB beside the weights": (peaks[name] - weights) / 2**20}
 
 
 def measure(options: argparse.Namespace) -> dict[str, pages.Rows]:
@@ -166,7 +170,7 @@ The models are pretrained, in float32, without dropout, and have LoRA of rank 8 
 docstrings of Python's standard library, in batches of 4 × 64 tokens for distilgpt2 and 2 × 256 for SmolLM2. Local
 losses are those of `heads.language_model`, with a block for each layer. Random guesses move the whole model.
 
-CPU time (the median over {turns} turns on one thread) and the peak memory of tensors, without the model's weights, are
+CPU time (the median over {turns} turns on one thread) and the peak memory of tensors, with the model's weights, are
 those of one step of SGD, as ratios to backpropagation and to MeZO in plain torch.
 
 {costs}
