@@ -48,6 +48,9 @@ with errors_as_one_line():
 PLAN = SETUP.plan
 RESULTS = SETUP.results
 SCALE = PLAN.scale.name
+DATA_ROOT = str(PLAN.runtime.get("data_root", "data"))
+# A folder for each root: when a parameter changes, Snakemake makes the file again but forgets the jobs that wait for it.
+CHECKED = RESULTS / ("data" if DATA_ROOT == "data" else f"data-{revision.digest(DATA_ROOT)}")
 STARTED = f"{time.time():.3f}"
 OPTIONS = f"{SETUP.format_options()} --figures {shlex.quote(str(SETUP.figures))}"
 CALLS = f".snakemake/calls/{revision.digest(str(RESULTS), SCALE)}"
@@ -149,7 +152,7 @@ def list_data(wildcards):
     """Return the file of a run's data set. A restored run has none, or the making of it would start the run's job."""
     if not (data := get_run(wildcards).data_set):
         return []
-    path = RESULTS / "data" / f"{data.name}.json"
+    path = CHECKED / f"{data.name}.json"
     is_done = wildcards.run in SETUP.catalogue.recorded and not (wildcards.get("started") or is_forced(wildcards))
     return [] if is_done and not path.exists() else [str(path)]
 

@@ -5,6 +5,9 @@ import shutil
 import signal
 import tempfile
 import threading
+from contextlib import suppress
+
+import psutil
 
 from unlocked._utils.console import say
 from unlocked.planning.selection import select_cells
@@ -18,6 +21,19 @@ from unlocked.workflow.scheduler import allow_one_timer
 STATE = {}  # what lives as long as the call
 
 
+def pause(stop, *arguments):
+    """Start no more jobs, and ask those on this machine to save a checkpoint. Snakemake alone would wait for them."""
+    stop(*arguments)
+    if is_on_cluster():
+        say("no more jobs are submitted; this call ends with those that run, which `scancel` pauses")
+        return
+    say("pausing: the next call goes on")
+    for process in psutil.Process().children(recursive=True):
+        with suppress(psutil.Error, ProcessLookupError):
+            if os.getpgid(process.pid) == os.getpgrp():  # not the preloaded process, whose forks follow their jobs
+                process.terminate()
+
+
 def start_call():
     setup = get_setup()
     for folder in (setup.results, setup.figures):
@@ -29,7 +45,7 @@ def start_call():
     allow_one_timer(workflow.scheduler)
     # Snakemake's handler takes a lock, and would wait for ever in the thread that holds it.
     stop = signal.getsignal(signal.SIGTERM)
-    signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=stop, args=arguments).start())
+    signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=pause, args=(stop, *arguments)).start())
     if not workflow.deployment_settings.deployment_method:  # otherwise jobs have an environment of their own
         fork_server.listen(setup.plan)
     os.environ.update(UNLOCKED_FORCED=" ".join(list_forced()))

@@ -6,7 +6,6 @@ PAGE = paths.ROOT / "workflow" / "report"
 REPORT_FILES = [
     *sorted(path for package in ("analysis", "report", "tracking") for path in (paths.PACKAGE / package).glob("*.py")),
     *sorted(PAGE.iterdir()),
-    paths.ROOT / "configs" / "evidence.yaml",
 ]
 IS_MANUAL = SCALE == "photographs" and not PLAN.overrides and SETUP.figures.resolve() == paths.FIGURES
 GALLERY = SETUP.figures.parent / "docs" if IS_MANUAL else SETUP.figures / SCALE

@@ -37,7 +37,8 @@ def compare_cells(part: Part, pairs: Iterable[Pair], read: Callable[[TableCell],
         for seed in (seed for seed in first if all(seed in other for other in others)):
             runs, values = zip(*(side[seed] for side in sides), strict=True)
             effect = transform(values[0]) - sum(map(transform, values[1:]))
-            observations.setdefault(runs, Observation(pair, runs, effect))
+            if len({*runs}) == len(runs):  # `set` can give two curves the same run
+                observations.setdefault(runs, Observation(pair, runs, effect))
     return [*observations.values()]
 
 

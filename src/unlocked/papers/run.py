@@ -343,7 +343,7 @@ class Run(Settings):
 
     def find_edits(self) -> dict[str, str]:
         """Return the files that the run imports and that the user has edited, with their checksums."""
-        modules = type(self).__module__, self.trainer.rpartition(".")[0], self.launcher
+        modules = type(self).__module__, getattr(self, "trainer", "").rpartition(".")[0], self.launcher
         return revision.select_edits(*filter(None, modules))
 
     @functools.cached_property

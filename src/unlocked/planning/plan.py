@@ -30,7 +30,10 @@ from unlocked.plugins import load_plugins
 from unlocked.settings import build, list_dotted_names, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
-SCALED = ("data.name", "model.width")  # settings in which a run may differ from the cell that it stands for
+SCALED = (
+    "data.name",
+    "model.width",
+)  # settings in which a run may differ from its published cell; curves show their runs' own
 NO_ROW = "the sheet has no row for it"
 
 
@@ -208,7 +211,7 @@ class Plan:
         if row is None:
             return replace(cell, refusal=NO_ROW)
         for key, value in self.scale.columns[row.paper].items():
-            if key not in SCALED and cell.settings.get(key, value) != value:
+            if cell.value and key not in SCALED and cell.settings.get(key, value) != value:
                 return replace(cell, refusal=f"`set` makes {key} {value}")
         try:
             runs, possible = self._list_runs([row])

@@ -51,7 +51,7 @@ class Stop:
             signal.signal(number, handler)
 
     def _handle_signal(self, number: int, frame: FrameType | None) -> None:
-        if self.requested is not None:  # second request: stop without waiting for the checkpoint
+        if self.requested is not None and number == signal.SIGINT:  # a second Ctrl-C does not wait for the checkpoint
             raise KeyboardInterrupt
         self.requested = number
 
