@@ -19,6 +19,6 @@ validation:
 nav:
   - index.md
   - Results: [check.md, gallery.md, results.md, verdicts.md, costs.md, differences.md, artifact.md]
-  - Use: [install.md, cells.md, long_runs.md, own_method.md, studies.md, data.md, cluster.md, tracking.md]
+  - Use: [install.md, cells.md, sheets.md, long_runs.md, own_method.md, studies.md, data.md, cluster.md, tracking.md]
   - Methods: [async_gossip.md, forward_gradient.md, stages.md]
   - Reference: [api.md, commands.md, design.md, settings.md]

@@ -40,7 +40,7 @@ Train = Callable[[Run], record.Record]
 
 
 # What users build in a checkout. Whether a test passes must not depend on it, and no test may change it.
-BUILT = ("results", "data", "wandb", *(f"paper_figures/{scale}" for scale in ("quick", "gpu", "paper")))
+BUILT = ("results", "data", "wandb", *(f"paper_figures/{scale}" for scale in ("quick", "paper")))
 BUILT_FOLDERS = tuple(f"{config.ROOT / name}{os.sep}" for name in BUILT)
 
 

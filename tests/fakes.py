@@ -5,6 +5,7 @@ import copy
 import functools
 import gzip
 import json
+import math
 import os
 import shutil
 import tempfile
@@ -91,12 +92,12 @@ def fake_files(sources: Sources, name: str) -> None:
 
 def fake_verdicts(sources: Sources) -> None:
     """Write a file of verdicts like the workflow's, with two claims, the second of which has two parts."""
-    about = {"kind": "published", "source": "the abstract", "conditions": "Ring.", "part": "p"}
-    about |= {"n": 2, "threshold": "< 1", "unit": "ratio"}
+    about = {"source": "the abstract", "conditions": "Ring.", "part": "p", "unit": "ratio"}
+    about |= {"n": 2, "pairs": 2, "above": -math.inf, "below": 1, "printed_pairs": 0, "printed_hold": 0}
     a1 = {"id": "A1", "paper": "acid", "claim": "It helps.", "claim_verdict": claims.SUPPORTED}
-    b1 = {"id": "B1", "paper": "forward_gradient", "claim": "It is close.", "claim_verdict": claims.NOT_RUN}
-    good = {"verdict": claims.SUPPORTED, "reason": "", "effect": 0.36, "low": 0.138, "high": 0.952}
-    none = {"verdict": claims.NOT_RUN, "reason": "no record of <x>"}
+    b1 = {"id": "B1", "paper": "forward_gradient", "claim": "It is close.", "claim_verdict": claims.IN_PART}
+    good = {"verdict": claims.SUPPORTED, "effect": 0.36, "low": 0.138, "high": 0.952}
+    none = {"verdict": claims.NOT_TESTED, "pairs": 0, "printed_refusal": "no record of <x>"}
     cases = ((a1, good, "ratio of a to b"), (b1, good, "gap in weights"), (b1, none, "gap in outputs"))
     rows = [{**about, **claim, **part, "statistic": statistic} for claim, part, statistic in cases]
     sources.verdicts.parent.mkdir(parents=True, exist_ok=True)

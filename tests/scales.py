@@ -2,8 +2,10 @@
 
 import functools
 
+import pandas as pd
+
 from unlocked.papers import PAPERS
-from unlocked.planning import config
+from unlocked.planning import config, sheet
 from unlocked.planning.plan import Plan
 from unlocked.settings import list_dotted_names
 
@@ -25,6 +27,11 @@ SHARED = {  # the settings that most runs of the scale `quick` have
         **{"measure.batches": 1, "measure.batch_size": 32, "measure.tensors": False},
     },
 }
+
+
+def read_sheets(scale):
+    """Return the sheets of a scale as tables of texts, one for each paper."""
+    return [pd.read_csv(sheet.FOLDER / scale / f"{paper}.csv", dtype=str, na_filter=False) for paper in PAPERS]
 
 
 def make_quick_run(paper, settings, defaults=None):

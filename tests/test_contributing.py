@@ -70,10 +70,8 @@ wheels:
   title: training loss on a wheel
   caption: Gradient times are uniform.
   build: unlocked.papers.acid.items.figures.wheels
-  needs:
-    - grid: &wheel
-        { method: [acid, baseline], graph: wheel, workers: 6, rate: 1.0, clock.law: uniform, data.name: stripes,
-          model.name: mlp, optim.batch_size: 8, optim.epochs: 4, evaluation.points: 3, patience: 2.5 }
+  panels: { over_epochs: [train_loss] }
+  experiments: [{ method: [acid, baseline], graph: wheel }]
 """,
     "configs/forward_gradient/items.yaml": """
 halves:
@@ -81,37 +79,32 @@ halves:
   title: two targets
   caption: With the sign of the local guess.
   build: unlocked.papers.forward_gradient.items.tables.halves
-  needs:
-    - grid:
-        { target: [intermediate, global], guess: sign_local, auxiliary: linear, data.name: stripes, model.width: 0.0625,
-          optim.batch_size: 16, optim.epochs: 1, evaluation.points: 2, measure.batches: 1, measure.batch_size: 16 }
+  panels: { final: [test_accuracy] }
+""",
+    "configs/scales/quick/wheels.csv": """\
+cells,seeds,method,graph,workers,clock.law,data.name,model.name,optim.batch_size,optim.epochs,patience
+acid_wheels method=acid,0 1,acid,wheel,6,uniform,stripes,mlp,8,4,2.5
+acid_wheels method=baseline,0 1,baseline,wheel,6,uniform,stripes,mlp,8,4,2.5
+""",
+    "configs/scales/quick/halves.csv": """\
+cells,seeds,target,guess,auxiliary,data.name,model.width,optim.batch_size,optim.epochs,measure.batches
+forward_gradient_halves,0,intermediate,sign_local,linear,stripes,0.0625,16,1,0
+forward_gradient_halves,0,global,sign_local,linear,stripes,0.0625,16,1,0
 """,
     "configs/claims.yaml": """
 C1:
   paper: acid
   claim: On a wheel the momentum changes little.
   source: nobody
-  conditions: A wheel of six workers.
-  settings: [graph, clock.law, patience]
-  needs:
-    - grid:
-        { method: [acid, baseline], graph: wheel, workers: 6, rate: 1.0, clock.law: uniform, data.name: stripes,
-          model.name: mlp, optim.batch_size: 8, optim.epochs: 4, evaluation.points: 3, patience: 2.5 }
   parts:
-    total:
-      says: sum of the accuracies
-      unit: percentage points
-      statistic: total
-      arguments: { measure: test_accuracy, of: { method: acid }, to: { method: baseline } }
-      above: 0.0
+    loss:
+      says: training loss, A²CiD² / baseline
+      cells: { item: [wheels] }
+      measure: train_loss
+      of: { method: acid }
+      to: { method: baseline }
+      below: 10
 """,
-    "src/unlocked/analysis/statistics.py": '''
-
-@statistic()
-def total(evidence: Evidence, *, measure: str, of: Settings, to: Settings) -> float:
-    """A measure of the run `of` plus that of the run `to`."""
-    return evidence.value(measure, of) + evidence.value(measure, to)
-''',
 }
 PUT = [  # file, existing text, text to insert before it
     (
@@ -156,7 +149,7 @@ def output(root: Path, *words: str) -> str:
 def test_one_of_each_is_planned_trained_drawn_and_judged(copy: Path) -> None:
     added = ("acid_wheels", "forward_gradient_halves")
     runs = {one["name"]: one["runs"] for one in json.loads(output(copy, "plan", "--json"))["items"]}
-    assert [len(runs[item]) for item in added] == [2, 2]
+    assert [len(runs[item]) for item in added] == [4, 2]
     output(copy, "train", "--runs", *(run for item in added for run in runs[item]), "--runtime", "wandb=disabled")
     output(copy, "item", *added)
     figure = copy / "paper_figures/quick/acid/wheels.png"
@@ -165,9 +158,8 @@ def test_one_of_each_is_planned_trained_drawn_and_judged(copy: Path) -> None:
     assert "intermediate, sign_local" in table
     assert "Stripes" in table
     claims = {row["id"]: row for row in json.loads(output(copy, "claims", "--json"))}
-    assert claims["C1"]["n"] == 1
-    assert claims["C1"]["effect"] > 100
-    assert "patience 2.5" in claims["C1"]["conditions"]
+    assert claims["C1"]["pairs"] == 2
+    assert 0.1 < claims["C1"]["effect"] < 10
 
 
 def test_the_new_setting_is_documented_and_refused_like_any_other(copy: Path) -> None:
@@ -186,7 +178,6 @@ def test_the_new_setting_is_documented_and_refused_like_any_other(copy: Path) ->
         ("forward_gradient.guesses", '\nregister(Guess("local", "again", "#000000", "head"))\n', "another guess"),
         ("forward_gradient.guesses", '\nregister(Guess("hue", "hue", "red", "head"))\n', "colour"),
         ("forward_gradient.targets", '\nregister(Target("Far", "far", "#000000", ""))\n', "lower-case"),
-        ("analysis.statistics", "\n@statistic()\ndef mute(evidence):\n    return 1.0\n", "docstring"),
     ],
 )
 def test_what_is_registered_wrongly_is_refused_when_it_is_registered(name: str, text: str, says: str) -> None:

@@ -108,7 +108,7 @@ CALL = "from unlocked.cli import main\ntry: main({0})\nexcept SystemExit: pass"
         (CALL.format(["--help"]), HELP),
         (CALL.format(["train", "--help"]), HELP),
         ("from unlocked.gossip import options, rules; options.read_signature(rules.Acid)", "torch"),
-        ("import unlocked.report.redraw, unlocked.report.runs_table", "scipy.stats scipy.optimize"),
+        ("import unlocked.report.build, unlocked.report.runs_table", "scipy.stats scipy.optimize"),
     ],
 )
 def test_what_loads_nothing_heavy(code: str, heavy: str) -> None:

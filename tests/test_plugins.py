@@ -188,89 +188,33 @@ def test_a_failing_plugin_is_one_line_with_the_file(code, says, tiny_run, config
     assert says in line
 
 
-EDITED = """
-import helper
-SCALE = torch.tensor([2.0])
-def unused(): return 1
-class Power:
-    def __init__(self, p): self.p = p
-    def __call__(self, g): return g ** self.p
-def make(shift, power):
-    @torch.no_grad()
-    def guess(g, floor=-7, top=None):
-        return helper.squash(power(g) * SCALE + shift).clamp(floor, top)  # comment
-    return functools.partial(guess, top=9)
-guesses.register(guesses.Guess("own", label="mine", function=make(0.5, Power(3)), trains_heads=True))
----
-import torch
-def squash(g): return torch.tanh(g).clamp(min=0)
-"""
-EDITS = {
-    "2.0": "3.0",
-    "-7": "-8",
-    "0.5": "0.6",
-    "(3)": "(5)",
-    "**": "*",
-    "tanh": "sin",
-    "=9": "=8",
-    "(min=": "(max=",
-    "True": "False",
-}
-HARMLESS = {
-    "# comment": "\n\n# other",
-    '"mine"': '"x", colour="#000000"',
-    "return 1": "return 2",
-    "None):": "None):\n        'Doc.'",
-}
-
-
-def test_only_edits_that_can_change_results_change_the_code(forget):
-    def code_of(text):
+@pytest.mark.parametrize("statement", ["import helper", "lazy import helper", "def load():\n    import helper"])
+def test_edits_of_a_plugins_files_change_the_code_and_those_of_others_do_not(statement, forget):
+    def code_after(file, text):
         forget()
-        script, helper = text.split("---")
-        Path("helper.py").write_text(helper)
-        exec(HEAD + script, {"__name__": "__main__"})  # as in a notebook: there is no source file
+        with Path(file).open("a") as opened:
+            opened.write(text)
+        plugins.load_plugins("mine.py")
         return replace(paper, guess="own").code
 
     ((paper, _),) = list_pairs(plan_of("", f"{GUESS} with guess=ntk"))
-    first = code_of(EDITED)
-    assert [old for old, new in (EDITS | HARMLESS).items() if code_of(EDITED.replace(old, new)) != first] == [*EDITS]
+    Path("helper.py").touch()
+    first = code_after("mine.py", f"{statement}\nguesses.register(guesses.Guess('own', function=lambda g: g))\n")
+    assert code_after("plot.py", "import helper") == first
+    assert len({first, code_after("helper.py", "SCALE = 2"), code_after("mine.py", "SCALE = 2")}) == 3
     assert replace(paper).code == paper.code
 
 
-def test_lazy_imports_and_annotations_count_as_any_others(forget):
-    script = """
-lazy import helper
-class Scale:
-    factor: OnlyForTypeCheckers = 2
-def guess(g: OnlyForTypeCheckers): return helper.squash(g) * Scale.factor
-guesses.register(guesses.Guess("own", function=guess))
-"""
-
-    def code_of(text, helper, is_used=False):
-        forget()
-        Path("helper.py").write_text(f"lazy from torch import {helper} as squash")
-        exec(HEAD + text, names := {"__name__": "__main__"})
-        if is_used:
-            names["guess"](torch.ones(1))
-        return replace(paper, guess="own").code
-
-    ((paper, _),) = list_pairs(plan_of("", f"{GUESS} with guess=ntk"))
-    first = code_of(script, "tanh")
-    assert code_of(script, "tanh", is_used=True) == code_of(f"\n{script}", "tanh") == first
-    assert code_of(script, "sin") != first
-
-
-def test_a_script_that_registers_again_trains_again(capsys):
+def test_code_that_is_in_no_file_is_trained_again(capsys):
     code = "guesses.register(guesses.Guess('own', function=lambda g: {}))"
     ((_, run),) = list_pairs(plan_of(code.format("g"), f"{GUESS} with guess=own"))
     assert run.code
     trainings = []
-    for body in ("g", "g", "g.sign()", "lock and g", "lock and g"):
-        exec(f"{HEAD}lock = threading.Lock()\n{code.format(body)}", {})
+    for body in ("g", "g.sign()"):
+        exec(f"{HEAD}{code.format(body)}", {})
         trainings.append(len(runner.train([run], Path("results"))))
-    assert trainings == [1, 0, 1, 1, 1]
-    assert "cannot be checked" in capsys.readouterr().err
+    assert trainings == [1, 1]
+    assert "in no file" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("method", ["baseline", "acid"])
@@ -357,12 +301,6 @@ def test_any_item_takes_a_method(name):
 def test_a_wrong_comparison_is_refused(compare, says):
     with pytest.raises(SettingError, match=says):
         plan_of("", compare)
-
-
-def test_a_run_without_a_cell_is_refused_as_a_need():
-    needs = "forward_gradient.items.table_3.needs=[{grid: {target: global, guess: frozen}}]"
-    with pytest.raises(SettingError, match="is in no cell of this table; to add a row: --config compare="):
-        Plan("quick", [needs], only=["forward_gradient_table_3"])
 
 
 @pytest.mark.long
@@ -563,17 +501,6 @@ def test_what_a_plugin_remembers_starts_anew_and_is_in_the_checkpoint(forget):
     assert_same_record(continued, alone)
     unmeasured = record.load(train("alone", {"measure.batches": 0}))
     assert unmeasured.summary["metrics"].items() <= alone.summary["metrics"].items()
-
-
-def test_files_and_variables_that_a_plugin_reads_count(monkeypatch):
-    body = "lambda g: g * float(open('factor').read()) * float(os.environ['FACTOR'])"
-    exec(f"import os\n{HEAD}guesses.register(guesses.Guess('own', function={body}))", {})
-    codes = []
-    for file, variable in ("11", "21", "12", "11"):
-        Path("factor").write_text(file)
-        monkeypatch.setenv("FACTOR", variable)
-        codes.append(config.run_from(FORWARD | {"model.name": "resnet18_8"}).code)
-    assert [codes.index(code) for code in codes] == [0, 1, 2, 0]
 
 
 def test_preloading_without_the_plugin_does_not_fix_a_runs_code(forget, monkeypatch):

@@ -24,6 +24,7 @@ def name_codes():
     """Return the code of each run as a new process would see it."""
     revision.loaded_sources.cache_clear()
     revision.find_edits.cache_clear()
+    revision.list_imported.cache_clear()
     return {name: config.run_from(settings | SHORT).code for name, settings in RUNS.items()}
 
 
@@ -59,6 +60,8 @@ def package(tmp_path, monkeypatch):
         ("vision/data/new.py", {*RUNS}),
         ("papers/acid/items/new.py", set()),
         ("report/html.py", set()),
+        ("gossip/frameworks/lightning.py", set()),
+        ("gossip/Untitled.py", set()),
     ],
 )
 def test_an_edit_makes_the_runs_stale_that_it_can_affect(file, stale, package):
@@ -106,4 +109,4 @@ def test_all_code_that_a_training_executes_is_watched(name):
         sys.setprofile(None)
     ours = {path.relative_to(PACKAGE).as_posix() for path in map(Path, executed) if path.is_relative_to(PACKAGE)}
     assert len(ours) > 5
-    assert ours <= revision.select_paper(revision.select_training(revision.hash_sources()), run.paper).keys()
+    assert ours <= revision.list_imported(type(run).__module__, run.trainer.rpartition(".")[0])

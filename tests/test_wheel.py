@@ -131,7 +131,7 @@ def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
         runs = sum(entry.compress_size for entry in archive.infolist() if entry.filename.endswith(".zip"))
         assert 0 < runs < 10e6
         assert wheel.stat().st_size - runs < 11e6
-        results = ("reduced/runs.csv", "reduced/acid/figure_1.json", "partial/paper/runs.zip")
+        results = ("photographs/runs.csv", "photographs/acid/figure_1.json", "partial/paper/runs.zip")
         shipped = ("Snakefile", *(f"paper_figures/{name}" for name in results))
         assert {"unlocked/py.typed", *(f"unlocked/shipped/{name}" for name in shipped)} <= {*archive.namelist()}
 
@@ -158,9 +158,11 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
     assert (tmp_path / "paper_figures/quick/acid/figure_1.pdf").is_file()
     config = next((tmp_path / "results").rglob("config.yaml"))
     own = [f"{command} --set {few}" for command in ("plan", "item acid_figure_1", "runs", "browse")]
-    done = python("-c", COMMANDS, f"train {config} --results again", "doctor", *own, "docs", "report --scale reduced")
+    done = python(
+        "-c", COMMANDS, f"train {config} --results again", "doctor", *own, "docs", "report --scale photographs"
+    )
     assert done.returncode == 0, done.stderr
-    page = (tmp_path / "results/reduced/report.html").read_text()
+    page = (tmp_path / "results/photographs/report.html").read_text()
     assert "shipped with this version" in page
     assert all(f'download="{scale}-acid-figure_1.csv"' in page for scale in ("photographs"))
     assert {path.name for path in tmp_path.iterdir()} <= {"results", "paper_figures", "again", ".snakemake"}

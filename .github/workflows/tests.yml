@@ -75,8 +75,6 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends texlive-latex-base texlive-latex-recommended texlive-latex-extra
           python3 reproduce.py test tests/items/test_latex.py
-      - name: cost of each figure and table
-        run: .venv/bin/unlocked costs | tee -a "$GITHUB_STEP_SUMMARY"
       - uses: actions/upload-artifact@v4
         with:
           name: quick

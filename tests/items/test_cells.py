@@ -5,8 +5,7 @@ from dataclasses import replace
 import pandas as pd
 import pytest
 
-from scales import read_plan
-from unlocked.errors import SettingError
+from scales import read_plan, read_sheets
 from unlocked.items import latex
 from unlocked.items.agreement import correlate_ranks, draw_agreement, measure_agreement
 from unlocked.items.cell import TableCell, matches
@@ -117,33 +116,6 @@ def test_a_users_rate_comes_before_the_papers():
     assert plan.caption(plan.item(name)).startswith("Not the paper's setting")
 
 
-def test_widths_are_factors_on_those_of_the_scale():
-    name = "forward_gradient_table_8"
-    plan = Plan("quick", ["forward_gradient.training.model.auxiliary_width=1"], only=[name])
-    models = {
-        (cell.settings["model.width"], plan.runs[run].model) for cell in plan.item(name).cells for run in cell.runs
-    }
-    assert {(factor, own.width, own.auxiliary_width) for factor, own in models} == {
-        (0.5, 0.0625, 0.5),
-        (2, 0.25, 2),
-        (4, 0.5, 4),
-    }
-
-
-@pytest.mark.parametrize(
-    ("change", "words"),
-    [
-        ("forward_gradient.data_sets={cifar1000: {}}", "cifar100"),
-        ("forward_gradient.data_sets={cifar100: digits}", "data.name"),
-        ("forward_gradient.thinning=[{when: {auxilary: mlp}}]", "auxiliary"),
-        ("forward_gradient.thinning=[{when: {auxiliary: MLP}}]", "mlp"),
-    ],
-)
-def test_a_wrong_translation_is_one_line(change, words):
-    with pytest.raises(SettingError, match=words):
-        Plan("quick", [change], only=["forward_gradient_table_3"])
-
-
 @pytest.mark.parametrize("name", TABLES)
 def test_a_run_stands_beside_the_value_of_its_cell(name):
     """If every run ends at its cell's published value, each of our columns equals its neighbour."""
@@ -169,9 +141,11 @@ def test_a_method_with_several_learning_rates_refers_to_those_of_its_cells():
     assert local.set_index("auxiliary").loc[["linear", "cnn"], "our_learning_rate"].tolist() == [0.005, 0.05]
 
 
-def test_published_values_do_not_pass_for_ours():
+def test_published_values_do_not_pass_for_ours(tmp_path):
     name = "forward_gradient_table_3"
-    plan = Plan("quick", ["seeds=[0,1]", "forward_gradient.thinning=[{when: {guess: ntk}}]"], only=[name])
+    _, rows = read_sheets("quick")
+    rows[rows["guess"] != "ntk"].to_csv(tmp_path / "mine.csv", index=False)
+    plan = Plan(str(tmp_path / "mine.csv"), ["seeds=[0,1]"], only=[name])
     table = draw_item(plan.item(name), context_with(plan, name, lambda run: 0.5 + run.seed / 10))
     cells = pd.DataFrame(table.rows, columns=table.columns).set_index(table.columns[0])
     columns = [f"scikit-learn digits (paper: CIFAR-10), weights, {whose}" for whose in ("ours", "published")]

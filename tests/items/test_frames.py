@@ -117,17 +117,9 @@ def test_every_index_has_the_same_weight() -> None:
     blocks = [frames({"a": [9.0, *last]}, "cosine", index) for index, last in enumerate([(1.0, 3.0), (2.0, 12.0)])]
     both = Frames(blocks[0].runs, pd.concat([block.history for block in blocks]))
     assert measures.mean_of_second_half(both, "cosine").item() == pytest.approx((2 + 7) / 2)
-    assert measures.geometric_mean(both, "cosine").item() == pytest.approx(6)
 
 
-def test_time_to_a_loss_and_exponents() -> None:
-    """The time is interpolated between evaluations, 0 if the loss is reached at the start, and infinite if it never is.
-
-    The exponent of a power law is its power.
-    """
-    runs = frames({"between": [4.0, 2.0, 1.0], "start": [1.0, 1.0, 0.5], "never": [5.0, 4.0, 3.5]}, "train_loss")
-    assert measures.time_to_loss(runs, 3.0).tolist() == [0.5, 0, np.inf]
-    assert measures.lowest_loss(runs).tolist() == [1, 0.5, 3.5]
+def test_the_exponent_of_a_power_law_is_its_power() -> None:
     assert measures.fit_exponent([16, 64, 256], [3 * n**1.7 for n in (16, 64, 256)]) == pytest.approx(1.7)
 
 

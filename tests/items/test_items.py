@@ -16,13 +16,14 @@ from matplotlib import image
 from PIL import Image
 
 from fakes import load_context
+from scales import read_sheets
 from unlocked.errors import DataError
 from unlocked.gossip import topology
 from unlocked.items import output
 from unlocked.items.cell import matches
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.items.measures import consensus, mean_over_training
+from unlocked.items.measures import consensus
 from unlocked.items.table import Table
 from unlocked.papers.acid.items.methods import name_method
 from unlocked.papers.forward_gradient import estimator_error
@@ -34,70 +35,15 @@ from unlocked.training import runner
 
 pytestmark = pytest.mark.timeout(3600)  # the first test waits until the runs of all items are trained
 
-RING = {"graph": "ring", "workers": 4, "evaluation.disagreement": 20}
-STRENGTHS = [
-    {"grid": RING | method | condition}
-    for condition in ({"data.partition": ["iid", "dirichlet"]}, {"pairing": "availability"})
-    for method in ({"method": "acid", "strength": [1.0, 0.25]}, {"method": "baseline", "rate": [1.0, 2.0]})
-]
-ACID = {
-    "partitions": ["iid", "dirichlet"],
-    "items.strength.needs": STRENGTHS,
-    "workers": [4],
-    "largest": 4,
-    "straggler_workers": 4,
-    "engine_epochs": 1,
-    "engine_workers": 3,
-    "engine_stretch": 4,
-    "released_workers": 4,
-    "released_width": 0.03125,
-    "released_epochs": 0.2,
-    "large.workers": [4],
-    "large.most_workers": 4,
-    "large.epochs": 1,
-    "training.optim.epochs": 1,
-    "training.evaluation.points": 4,
-    "training.evaluation.train_limit": 100,
-    "strength_workers": [4],
-    "disagreement": 20,
-    "learning_rates": [0.02, 0.05, 0.08],
-    "training.data.train_limit": 600,
-    "training.data.test_limit": 100,
-    "regimes.conv": "{model.name: conv, optim.epochs: 1}",
-    "regimes.conv_clipped": "{model.name: conv, optim.epochs: 1, optim.clip: 1.0}",
-    "regimes.batch_norm": "{model.name: resnet18, model.width: 0.0625, optim.epochs: 0.1, evaluation.points: 1}",
+SMALL = {
+    "acid": {"optim.epochs": 1, "evaluation.points": 4, "evaluation.train_limit": 100}
+    | {"data.train_limit": 600, "data.test_limit": 100},
+    "forward_gradient": {"data.train_limit": 32, "data.test_limit": 40, "optim.batch_size": 16, "optim.epochs": 1}
+    | {"evaluation.points": 1, "test_statistics": "running", "measure.batch_size": 8},
 }
-FORWARD = {
-    "widths": [0.03125, 0.0625],
-    "tangents": 2,
-    "large.width": 0.03125,
-    "adjustments": "[{when: {guess: [ntk, fixed_ntk, random], model.name: resnet18_16}, use: {measure.batches: 0}}]",
-    "training.model.width": 0.0625,
-    "training.data.train_limit": 32,
-    "training.data.test_limit": 40,
-    "training.optim.batch_size": 16,
-    "training.optim.epochs": 1,
-    "training.evaluation.points": 1,
-    "training.test_statistics": "running",
-    "training.measure.batch_size": 8,
-    "training.measure.batches": 1,
-}
-SMALL = {"acid": ACID, "forward_gradient": FORWARD}
+OVERRIDES = [f"{paper}.training.{key}={value}" for paper in SMALL for key, value in SMALL[paper].items()]
 ITEMS = {name: item for name, item in Plan("quick").items.items() if item.paper != CLAIMS}
-TWO_SEEDS = {
-    "acid_figure_1",
-    "acid_stored_gradients",
-    "acid_table_4",
-    "acid_engines",
-    "forward_gradient_auxiliary_width",
-}
-OVERRIDES = ["seeds=[0,1]", *(f"{paper}.{key}={value}" for paper in SMALL for key, value in SMALL[paper].items())]
-OVERRIDES += [f"{item.paper}.items.{item.id}.seeds={1 + (name in TWO_SEEDS)}" for name, item in ITEMS.items()]
-THINNING = ["{item: [table_5, table_8, table_10], space: activity}", "{distribution: rademacher}", "{model.width: 4}"]
-THINNING += ["{auxiliary: [cnn, mlp], item: [table_4, table_5, table_8, table_9, table_10, table_11]}"]
-THINNING += ["{model.name: resnet18_16, item: [table_5, table_6, table_12]}"]
-THINNING += ["{guess: ntk, auxiliary: [mlp, linear], item: [table_2, table_3, table_7]}"]
-OVERRIDES += [f"forward_gradient.thinning=[{', '.join(f'{{when: {rule}}}' for rule in THINNING)}]"]
+TWO_SEEDS = "acid_figure_1|acid_stored_gradients|acid_table_4|acid_engines|forward_gradient_auxiliary_width"
 TABLES = [name for name, item in ITEMS.items() if item.config.kind == "table"]
 FIGURES = [name for name in ITEMS if name not in TABLES]
 GRAPH_ROWS = {
@@ -113,9 +59,24 @@ Of = Callable[[str], Context]
 
 
 @pytest.fixture(scope="module")
-def small() -> Plan:
-    plan = Plan("quick", OVERRIDES, {"wandb": "disabled"}, only=list(ITEMS))
-    return plan.including(plan.runs)  # tables also show the cells that other items train
+def small(tmp_path_factory: pytest.TempPathFactory) -> Plan:
+    """Some rows of `quick`, with 4 workers and narrower nets."""
+    acid, forward = read_sheets("quick")
+    is_larger = acid["cells"].str.contains("workers=(?:8|16|32)")
+    acid = acid[~is_larger].assign(workers="4")
+    acid["cells"] = acid["cells"].str.replace(
+        r"(acid_table_[456]) [^;]*(workers=64|allreduce$|exponential$)", r"\1", regex=True
+    )
+    acid["cells"] = acid["cells"].str.replace(r"(^|; )acid_table_4(?=;|$)", "", regex=True).str.strip("; ")
+    is_spared = forward["cells"].str.fullmatch(r"[^;]*(;[^;]*_table_[^;]*)*") & forward["cells"].str.contains(
+        r"^\w+_table_\d+ .*(?:rademacher|mlp|auxiliary=cnn space=activity|width=4|resnet18_16)"
+    )
+    forward = forward[~is_spared]
+    forward["model.width"] = forward["model.width"].astype(float) / 2
+    rows = pd.concat([acid[acid["cells"] != ""], forward])
+    rows = rows.assign(seeds=np.where(rows["cells"].str.contains(TWO_SEEDS), "0 1", "0"), more_seeds="")
+    rows.to_csv(sheet := tmp_path_factory.mktemp("sheet") / "small.csv", index=False)
+    return Plan(str(sheet), OVERRIDES, {"wandb": "disabled"}, only=list(ITEMS))
 
 
 @pytest.fixture(scope="module")
@@ -176,7 +137,7 @@ def test_every_item_has_its_files(small: Plan, built: dict[str, Files], name: st
     files = built[name]
     assert sorted(files) == sorted(item.suffixes)
     assert all(path.stat().st_size > 50 for path in files.values())
-    assert all(path.parts[-3:-1] == ("quick", item.paper) for path in files.values())
+    assert all(path.parts[-3:-1] == ("small", item.paper) for path in files.values())
     assert {path.stem for path in files["csv"].parent.iterdir()} <= {item.id for item in ITEMS.values()}
     numbers = numbers_of(files)
     with_runs = numbers[numbers["runs"] > 0] if item.cells else numbers  # most published cells are not run here
@@ -190,7 +151,7 @@ def test_every_item_has_its_files(small: Plan, built: dict[str, Files], name: st
     for rate in rates:
         assert item.config.kind == "figure"
         assert float(rate[:-1].removesuffix(" × workers × batch size / 256")) > 0
-    assert said["footer"].startswith("scale quick · ")
+    assert said["footer"].startswith("scale small · ")
     assert said["facts"]["Runs"] == (str(len(item.runs)) if item.runs else "none: computed without training")
     assert set(said["facts"]) == ({"Scale", "Data", "Seeds", "Runs", "Cost"} if item.runs else {"Scale", "Runs"})
 
@@ -206,9 +167,9 @@ def test_figures_are_drawn(built: dict[str, Files], name: str) -> None:
     assert (np.ptp(pixels, axis=-1) > 0.2).any()
     with Image.open(built[name]["png"]) as picture:
         assert picture.info["Title"] == about(built[name])["title"]
-        assert picture.info["Description"].startswith("scale quick")
+        assert picture.info["Description"].startswith("scale small")
     assert built[name]["pdf"].read_bytes().startswith(b"%PDF")
-    assert re.search("(?s)<svg.*scale quick", built[name]["svg"].read_text())
+    assert re.search("(?s)<svg.*scale small", built[name]["svg"].read_text())
 
 
 @pytest.mark.parametrize("name", TABLES)
@@ -226,7 +187,7 @@ def test_tables_can_be_read_alone(small: Plan, built: dict[str, Files], name: st
     item = small.item(name)
     assert markdown.startswith(f"**{item.title}.** {small.caption(item)}")
     assert "nan" not in markdown
-    assert "scale quick · " in markdown.splitlines()[-1]
+    assert "scale small · " in markdown.splitlines()[-1]
     body = "\n".join(line for line in latex.splitlines() if not line.startswith("% "))
     assert len(re.findall(r"\\begin\{(tabular|longtable)\}", body)) == 1
     assert rf"\label{{tab:{name}}}" in body
@@ -393,7 +354,7 @@ def test_table_of_accuracies(built: dict[str, Files], of: Of) -> None:
         assert cells.loc[label, "n = 4, ours"] == f"{100 * values.mean():.1f} ± {100 * values.std():.1f}"
         assert cells.loc[label, "n = 8, ours"] == "not run"
     assert cells.loc["A²CiD², ring", "n = 64, published"] == "93.08 ± 0.20"
-    footer = r"scale quick · scikit-learn digits · 2 seeds · 14 runs · commit \w+"
+    footer = r"scale small · scikit-learn digits · 2 seeds · 14 runs · commit \w+"
     assert re.search(footer, built["acid_table_4"]["md"].read_text())
 
 
@@ -412,26 +373,10 @@ def test_released_behaviours_are_compared_by_seed(built: dict[str, Files], of: O
     assert rows.loc["exact dynamics, clipped gradients", "ratio"] == pytest.approx(expected, rel=1e-4)
 
 
-def test_weaker_momenta_are_compared_with_the_baseline_of_the_same_seed(built: dict[str, Files], of: Of) -> None:
-    rows = numbers_of(built["acid_strength"])
-    frames = of("acid_strength").frames
-    assert rows["condition"].unique().tolist() == ["iid", "Dirichlet", "iid, first come first served"]
-    assert len(rows) == 3 * (1 + 2)
-    frames = frames.select(data__partition="iid", pairing="poisson")
-    weaker = frames.select(method="acid", strength=0.25)
-    baseline = frames.select(method="baseline", rate=1.0)
-    row = rows.query("condition == 'iid' and strength == 0.25").iloc[0]
-    for key, metric in (("distance", "consensus_distance"), ("loss", "loss_difference")):
-        one, other = (mean_over_training(own, metric).iloc[0] for own in (weaker, baseline))
-        assert row[key] == pytest.approx(one / other, rel=1e-4)
-    one, other = (own.column("worker_test_accuracy_mean").iloc[0] for own in (weaker, baseline))
-    assert row["accuracy"] == pytest.approx(100 * (one - other), abs=1e-4)
-
-
 def test_the_whole_grid_of_learning_rates_is_shown(built: dict[str, Files], of: Of) -> None:
     rows = numbers_of(built["acid_learning_rate"])
     frames = of("acid_learning_rate").frames
-    assert len(rows) == len(frames.runs) == 15
+    assert len(rows) == len(frames.runs) == 10
     ours = rows.query("row == 'A²CiD², c = 1/4' and learning_rate == 0.08")
     run = frames.select(strength=0.25, optim__lr=0.08)
     assert ours["average"].iloc[0] == pytest.approx(run.column("test_accuracy").iloc[0], rel=1e-4)

@@ -60,7 +60,7 @@ def test_tables_of_this_version(tmp_path: Path) -> None:
 @needs_latex
 def test_wide_and_long_tables(tmp_path: Path) -> None:
     """A table with ten columns and all symbols fits, and the shipped verdicts break over several pages."""
-    verdicts = claims.as_table(claims.read(ROOT / "paper_figures" / "reduced" / "claims" / "verdicts.csv"))
+    verdicts = claims.as_table(claims.read(ROOT / "paper_figures" / "photographs" / "claims" / "verdicts.csv"))
     texts = [latex.render(WIDE, "Wide: 5 %", "wide"), latex.render(verdicts, "Verdicts", "verdicts")]
     assert complaints(compile_tables(texts, tmp_path)) == []
     assert r"\begin{longtable}" in texts[1]

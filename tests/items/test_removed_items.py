@@ -1,35 +1,11 @@
 """Tests that what people stored for removed figures, tables and studies still opens."""
 
-import shutil
-
 import pytest
 
 from unlocked.errors import RemovedSettingError
 from unlocked.planning import config, migrations
-from unlocked.planning.plan import Plan
 from unlocked.report.sources import FIGURES, read_runs
 from unlocked.store import archive
-
-SCALE = """
-format: 3
-acid:
-  horizon: 200
-  training: { data: { name: digits } }
-  items:
-    ring_curves: { seeds: 1 }
-    figure_1: { needs: [{ grid: { method: baseline, rate: "${scale.acid.rates}", seed: 0 } }] }
-"""
-
-
-def test_a_scale_with_removed_items_and_settings_is_planned(tmp_path, monkeypatch, capsys):
-    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
-    (configs / "scales" / "mine.yaml").write_text(SCALE)
-    monkeypatch.setattr(config, "CONFIGS", configs)
-    plan = Plan("mine", only=["acid_figure_1"])
-    assert [run.rate for run in plan.runs.values()] == [1, 2, 4]
-    (line,) = capsys.readouterr().err.splitlines()
-    assert "acid.horizon" in line
-    assert "acid.items.ring_curves" in line
 
 
 def test_only_the_names_of_removed_items_are_refused():

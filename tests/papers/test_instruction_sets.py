@@ -31,6 +31,7 @@ def test_gradients_are_right_on(name: str) -> None:
         pytest.skip(f"this processor has no {name}")
     chosen = {"ONEDNN_MAX_CPU_ISA": name, "ATEN_CPU_CAPABILITY": capability}
     chosen |= {"OMP_NUM_THREADS": "2", "OMP_WAIT_POLICY": "passive"}  # two threads on a busy machine, without spinning
+    chosen |= {"PYTHONPATH": os.pathsep.join(sys.path)}
     done = subprocess.run([sys.executable, __file__], env=os.environ | chosen, capture_output=True, text=True)
     assert done.returncode == 0, f"exit status {done.returncode} after:\n{done.stdout[-500:]}\n{done.stderr[-500:]}"
     wrong = [line for line in done.stdout.splitlines() if not float(line.split()[-1]) < TOLERANCE]

@@ -29,23 +29,20 @@ def one_line(caught: pytest.ExceptionInfo[SettingError], *words: str) -> None:
 
 
 def test_later_places_win(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each setting takes the last value given in: defaults, the paper's training.yaml, scale, overrides, grid point."""
+    """Each setting takes the last value given in: defaults, the paper's training.yaml, the row, `set`."""
     configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
     monkeypatch.setattr(config, "CONFIGS", configs)
     training = configs / "acid" / "training.yaml"
-    scale = configs / "scales" / "mine.yaml"
     training.write_text("optim: {momentum: 0.1, lr: 0.2, epochs: 3, batch_size: 16}\ndata: {name: digits}\n")
-    scale.write_text("acid: {training: {optim: {lr: 0.3, epochs: 4, batch_size: 17}}}\n")
-    overrides = ["acid.training.optim.epochs=5", "acid.training.optim.batch_size=18"]
-    bases = config.RunFactory(PAPERS["acid"], config.load_scale("mine", overrides), {"threads": 3})
-    run: Any = bases.run({"optim.batch_size": 19, "workers": 4})
+    shared = {"optim.epochs": 5, "runtime.threads": 3, "scale": "mine"}
+    run: Any = config.complete_run("acid", {"optim.lr": 0.3, "optim.epochs": 4, "workers": 4}, shared)
     assert run.optim.weight_decay == 5e-4  # the default
-    assert (run.optim.momentum, run.optim.lr, run.optim.epochs, run.optim.batch_size) == (0.1, 0.3, 5, 19)
+    assert (run.optim.momentum, run.optim.lr, run.optim.epochs, run.optim.batch_size) == (0.1, 0.3, 5, 16)
     assert (run.scale, run.paper, run.workers, run.runtime.threads) == ("mine", "acid", 4, 3)
     with pytest.raises(AttributeError):
         run.workers = 16
-    assert "graph" not in bases.run({"method": "allreduce"}).identity()  # shared settings are dropped if unused
-    assert "data" not in bases.run({"study": "averaging"}).identity()
+    unused = config.complete_run("acid", {"method": "allreduce"}, {"graph": "ring"})
+    assert "graph" not in unused.identity()
 
 
 def test_the_papers_settings() -> None:

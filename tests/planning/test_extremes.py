@@ -166,11 +166,7 @@ def test_any_settings_are_a_run_with_its_cost_or_one_line(asked: dict[str, Any])
 
 
 OVERRIDES = [f"acid.training.{name}" for kind in PAPERS["acid"].kinds[:3] for name in sorted(list_dotted_names(kind))]
-OVERRIDES += [f"acid.{name}" for name in sorted(list_dotted_names(PAPERS["acid"].scale))] + [
-    "seeds",
-    "job_minutes",
-    "about",
-]
+OVERRIDES += ["seeds", "job_minutes", "about"]
 
 
 @settings(max_examples=5)

@@ -155,10 +155,10 @@ def test_unknown_names_are_refused(options: dict[str, Any], says: str) -> None:
 
 def test_set_overrides_a_column_in_every_row_that_has_it() -> None:
     made = Plan(
-        "quick", ["seeds=[5]", "acid.training.optim.epochs=3", "acid.training.pairing=poisson"], only=["acid_table_5"]
+        "quick", ["seeds=[5]", "acid.training.optim.epochs=3", "acid.training.fixed_count=true"], only=["acid_table_5"]
     )
-    assert {(run.seed, run.optim.epochs, run.get("pairing")) for run in made.runs.values()} == {
-        (5, 3, "poisson"),
+    assert {(run.seed, run.optim.epochs, run.get("fixed_count")) for run in made.runs.values()} == {
+        (5, 3, True),
         (5, 3, None),
     }
 

@@ -82,11 +82,11 @@ def test_bfloat16_needs_units_for_it(tiny_run: Any, tmp_path: Path, monkeypatch:
 
 @pytest.mark.usefixtures("small_machine")
 def test_what_a_machine_has_is_not_refused(tiny_run: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A small machine accepts all runs of the quick and reduced scales.
+    """A small machine accepts all runs of the scales quick and photographs.
 
     If a launcher started the processes of a run, only the memory of this process counts.
     """
-    for scale in ("quick", "reduced"):
+    for scale in ("quick", "photographs"):
         for run in read_plan(scale).runs.values():
             runner.check_machine(run)
     run = tiny_run({"engine": "processes", "workers": 100})

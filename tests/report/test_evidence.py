@@ -4,7 +4,6 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
-import pandas as pd
 import pytest
 import torch
 
@@ -14,8 +13,8 @@ from unlocked.planning.config import ROOT
 from unlocked.record import load_model
 from unlocked.report import overview, runs_table
 from unlocked.report.accuracies import list_trainings
-from unlocked.report.evidence import EvidenceTable, gather_evidence, list_scales, plan_scale
-from unlocked.report.sources import FIGURES, Sources
+from unlocked.report.evidence import NARROW_NETS, OWN_SETTING, EvidenceTable, gather_evidence, list_scales, plan_scale
+from unlocked.report.sources import Sources
 from unlocked.report.templates import render_passage
 from unlocked.store import archive, travel
 from unlocked.store.weights import read_weights
@@ -25,10 +24,6 @@ SHIPPED_RUN = "global-local-weight-linear-b16-w0.5-s0-a8ad9342"
 
 def gather(folder):
     return gather_evidence(list_scales(Sources(plan_scale("photographs"), folder / "results", folder)))
-
-
-def list_setups(evidence, claim):
-    return [(finding.setup.scale, finding.setup.item) for finding in evidence.findings[claim]]
 
 
 @pytest.fixture(scope="module")
@@ -41,42 +36,26 @@ def training(shipped):
     return next(training for training in shipped.trainings if training.record.run_id == SHIPPED_RUN)
 
 
-def test_the_nearest_setup_decides_and_the_others_follow(shipped):
-    assert list_setups(shipped, "A2") == [
-        ("paper", "acid_small_images"),
-        ("photographs", "acid_stored_gradients"),
-        ("photographs", ""),
-        ("reduced", ""),
-    ]
-    assert ["as the authors do" in finding.size for finding in shipped.findings["A2"]] == [False, False, True, True]
-
-
-def test_a_nearer_setup_with_too_few_seeds_does_not_decide(shipped):
-    assert list_setups(shipped, "B9") == [("reduced", ""), ("photographs", "")]
-
-
 def test_what_needs_no_training_is_not_called_reproduced(shipped):
-    computed = {name for name, (first, *_) in shipped.findings.items() if first.verdict == "only computed or simulated"}
+    computed = {name for name, finding in shipped.findings.items() if finding.verdict == "only computed or simulated"}
     assert computed == {"A5", "A13", "A14"}
 
 
-@pytest.mark.parametrize(
-    ("found", "first"),
-    [
-        ("not supported", ("gpu", "not reproduced")),
-        ("inconclusive", ("gpu", "inconclusive")),
-        ("too few seeds", ("photographs", "reproduced")),
-    ],
-)
-def test_local_runs_of_a_nearer_setup_decide_whatever_they_show(tmp_path, found, first):
-    for run in plan_scale("gpu").claims["B8"].runs.values():
-        fake_record(run, tmp_path / "results", ["test_accuracy"])
-    rows = pd.read_csv(FIGURES / "photographs" / "claims" / "verdicts.csv").query("id == 'B8'")
-    (tmp_path / "gpu" / "claims").mkdir(parents=True)
-    rows.assign(verdict=found, claim_verdict=found).to_csv(tmp_path / "gpu" / "claims" / "verdicts.csv", index=False)
-    findings = gather(tmp_path).findings["B8"]
-    assert (findings[0].setup.scale, findings[0].verdict) == first
-    assert len(findings) == 3
+def test_the_small_ring_stands_in_for_the_papers(shipped):
+    assert {(one.setting, one.target.name) for one in shipped.findings["A2"].comparisons} == {
+        (NARROW_NETS, "acid_small_images")
+    }
+
+
+@pytest.mark.parametrize(("seeds", "setting"), [(0, NARROW_NETS), (1, OWN_SETTING)])
+def test_runs_at_the_papers_setting_decide_whatever_they_show(tmp_path, seeds, setting):
+    """All fake runs have the same accuracy, so they do not show the claimed difference."""
+    plan = plan_scale("paper")
+    for name in {name for cell in plan.claims["B8"].cells for name in cell.possible[:seeds]}:
+        fake_record(plan.possible_runs[name], tmp_path / "results", ["test_accuracy"])
+    finding = gather(tmp_path).findings["B8"]
+    assert finding.setting == setting
+    assert (finding.verdict == "reproduced") == (setting == NARROW_NETS)
 
 
 def test_the_shipped_training_is_the_published_cell_and_misses_it(training):

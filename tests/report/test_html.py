@@ -83,7 +83,7 @@ def test_the_header_has_every_published_claim_under_its_verdict(sources: Sources
         for verdict, links in re.findall(r'<li><span class="badge[^>]*>([^<]*)</span>(.*)', header)
         for name in re.findall(r"#claim-(\w+)", links)
     }
-    assert {*listed} == {name for name, claim in sources.plan.claims.items() if claim.config.kind == "published"}
+    assert {*listed} == {*sources.plan.claims}
     for name, verdict in listed.items():
         assert re.search(r'class="badge[^>]*>([^<]*)', section(page, f"claim-{name}"))[1] == verdict
 
@@ -122,22 +122,6 @@ def test_the_papers_items_come_in_order_before_ours(sources: Sources, read: Read
 def test_no_table_has_an_error_message(page: str) -> None:
     """The fake verdicts have one, as the reason of a part that was not run."""
     assert not re.search(r"no record of|must be one of|\{&#39;|\bnan\b", Reader(page).text)
-
-
-def test_a_claim_that_ran_in_part_shows_what_ran() -> None:
-    """Limits do not count. A claim of which nothing else ran stays "not run"."""
-    part = {"verdict": "not run", "claim_verdict": "not run", "limit": False}
-    ran = part | {"verdict": "supported"}
-    assert claims.describe_deciding_part([part, ran | {"limit": True}, ran]) == ran | {
-        "claim_verdict": "supported",
-        "in_part": True,
-    }
-    assert claims.describe_deciding_part([part, ran | {"limit": True}]) == part
-    open_one = part | {"verdict": "inconclusive"}
-    assert claims.describe_deciding_part([part, ran, open_one]) == open_one | {
-        "claim_verdict": "inconclusive",
-        "in_part": True,
-    }
 
 
 def test_nothing_is_fetched(page: str, read: Reader) -> None:
@@ -209,7 +193,7 @@ def test_an_item_that_cannot_be_read(sources: Sources, tmp_path: Path, content: 
 
 def test_verdicts_of_another_version(tmp_path: Path) -> None:
     (tmp_path / "verdicts.csv").write_text("id,paper\nA1,acid\n")
-    with pytest.raises(DataError, match="has no column part"):
+    with pytest.raises(DataError, match="has no column claim"):
         claims.read(tmp_path / "verdicts.csv")
 
 

@@ -2,14 +2,11 @@
 
 import html as markup
 import re
-import shutil
-from dataclasses import replace
-from pathlib import Path
 from urllib.parse import unquote
 
-import pandas as pd
 import pytest
 
+from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.papers import PAPERS
 from unlocked.planning.config import ROOT
@@ -71,32 +68,20 @@ def read_verdicts(markdown):
 
 def test_one_verdict_everywhere(sources, page, monkeypatch):
     expected = read_verdicts(README)
-    assert {*expected} == {name for name, claim in sources.plan.claims.items() if claim.config.kind == "published"}
+    assert {*expected} == {*sources.plan.claims}
     assert read_verdicts(read_page("results.md")) == read_verdicts(read_page("artifact.md")) == expected
     monkeypatch.setattr(reports, "make_section", lambda *_: [])  # the curves take seconds
     openings = [report.blocks[1].text for report in reports.define_reports(sources).values()]
     assert read_verdicts("\n".join(openings)) == expected
     rows = re.findall(r"<h3><b>(\w+)</b> (.*)</h3> <span[^>]*>(.*)</span> <small>([^;<]*)", page)
-    assert {name: tuple(rest) for name, *rest in rows} == expected | read_verdicts(read_page("verdicts.md"))
+    assert {name: tuple(rest) for name, *rest in rows} == expected
 
 
-def test_no_shipped_table_has_an_error_message():
-    for path in FIGURES.glob("*/claims/*.csv"):
-        if path.parts[-3] in ("photographs"):
-            assert not pd.read_csv(path)["reason"].str.contains(r"[{}]|must be", na=False).any(), path
-
-
-def test_a_changed_verdict_is_found(sources, tmp_path):
+def test_a_changed_verdict_is_found(sources, monkeypatch):
     """Each file that shows it is out of date, and no other."""
-    shutil.copytree(FIGURES / "photographs", tmp_path / "photographs", copy_function=lambda a, b: Path(b).symlink_to(a))
-    (tmp_path / "partial").symlink_to(FIGURES / "partial")
-    verdicts = pd.read_csv(sources.verdicts, dtype=str)
-    verdicts.loc[verdicts["id"] == "B1", "claim_verdict"] = "inconclusive"
-    path = tmp_path / "photographs" / "claims" / "verdicts.csv"
-    path.unlink()
-    verdicts.to_csv(path, index=False)
-    stale = docs.list_stale(replace(sources, figures=tmp_path))
-    assert [path.name for path in stale] == ["SHA256SUMS", "README.md", "artifact.md", "results.md"]
+    monkeypatch.setattr(claims, "combine_verdicts", lambda _: claims.INCONCLUSIVE)
+    stale = docs.list_stale(sources)
+    assert [path.name for path in stale] == ["README.md", "artifact.md", "results.md"]
 
 
 @pytest.mark.parametrize(

@@ -99,7 +99,7 @@ def test_long_runs_get_idle_cores(seeds, cores, threads):
     assert choose_work(setup, at_once=cores, cores=cores).threads == threads
 
 
-@pytest.mark.parametrize("name", ["acid_strength", "acid_released_code"])
+@pytest.mark.parametrize("name", ["acid_learning_rate", "acid_released_code"])
 def test_an_item_that_waits_for_runs_says_so(sources, name):
     words = ["item", name, "--set", *SMALL, "--results", str(sources.results), "--figures", str(sources.figures)]
     assert cli.main(words) == 2

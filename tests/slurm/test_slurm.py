@@ -99,7 +99,7 @@ def test_processes_are_tasks_of_the_scheduler(tmp_path: Path) -> None:
     """A run with one process per worker requests a Slurm task for each, started by srun; its record is a normal one."""
     settings = (
         "log=full",
-        f"set={LITTLE} acid.engine_epochs=1 acid.engine_stretch=2",
+        f"set={LITTLE} acid.training.clock.slow_factor=2",
     )
     done = snakemake(tmp_path, "slurm", "acid_engines", *LIMITED, settings=settings)
     assert done.returncode == 0, done.stderr

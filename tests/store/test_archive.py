@@ -65,9 +65,7 @@ def test_the_folder_and_account_of_the_author_are_not_passed_on(is_edited, packe
     assert record.load(integrity.folder_of(tmp_path, one.run)).run.runtime == passed_on
 
 
-@pytest.mark.parametrize(
-    "name", ["reduced/runs.zip", "photographs/runs.zip", "partial/paper/runs.zip", "retrained/reduced.zip"]
-)
+@pytest.mark.parametrize("name", ["photographs/runs.zip", "partial/paper/runs.zip"])
 def test_shipped_runs_read_their_data_from_the_default_folder(name):
     assert {line["settings"]["runtime"]["data_root"] for line, _ in archive.read(paths.FIGURES / name)} == {"data"}
 

@@ -8,7 +8,6 @@ import pytest
 import yaml
 
 from unlocked import record as public
-from unlocked.analysis import claims
 from unlocked.errors import DataError
 from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
@@ -113,7 +112,7 @@ def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
 
 
 def test_tables_open() -> None:
-    """Stored tables of runs and of verdicts can be read, and so can a shipped table without its JSON file.
+    """Stored tables of runs can be read, and so can a shipped table without its JSON file.
 
     Runs that were stored without a group are given one.
     """
@@ -121,41 +120,9 @@ def test_tables_open() -> None:
         runs = sources.read_runs(STORED / release / "figures" / "reduced" / "runs.csv")
         assert list(runs) == list(sources.COLUMNS)
         assert runs["group"].notna().all()
-    verdicts = claims.read(STORED / "0.1.0" / "figures" / "reduced" / "claims" / "verdicts.csv")
-    assert claims.as_text(verdicts).startswith("A1  supported: A²CiD² lowers")
     shown = sources._read_description(STORED / "0.1.0" / "figures" / "reduced" / "acid" / "table_1", "table")
     assert shown["table"].columns[0] == "method"
     assert shown["table"].rows[-1] == ("ring, n = 64", "207.67", "207.67", "14.30")
-
-
-@pytest.mark.parametrize("name", ["quick", "reduced"])
-def test_scales_open(name: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """A scale file of 0.1.0, used as a custom scale, gives a plan with all of today's figures and tables."""
-    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
-    shutil.copy(STORED / "0.1.0" / "scales" / f"{name}.yaml", configs / "scales" / "mine.yaml")
-    monkeypatch.setattr(config, "CONFIGS", configs)
-    assert len(Plan("mine", ["acid.large.milestones=[[0.3,0.6]]", "runs_per_job=4"]).items) == len(Plan("quick").items)
-
-
-OWN_SCALE = """
-runs_per_job: 4
-acid:
-  training: { owed: poisson, runtime: { execution: one_by_one }, data: { name: digits }, optim: { epochs: 6 } }
-  items: { figure_6: { needs: [{ grid: { workers: "${scale.acid.largest}" } }] } }
-forward_gradient:
-  training: { norm: batch, evaluation: { workers: final }, data: { name: digits } }
-"""
-
-
-def test_own_scales_train_the_same(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """A scale file that a user wrote for 0.1.0 keeps the defaults of that release."""
-    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
-    (configs / "scales" / "mine.yaml").write_text(OWN_SCALE)
-    monkeypatch.setattr(config, "CONFIGS", configs)
-    plan = Plan("mine")
-    [run] = (plan.runs[name] for name in plan.item("acid_figure_1").runs)
-    assert (run.workers, run.optim.clip, run.runtime.execution) == (64, None, "loop")
-    assert {run.model.init for run in plan.runs.values() if run.paper == "forward_gradient"} >= {"default"}
 
 
 def test_a_pack_and_a_checkpoint_of_format_3_travel(tmp_path):

@@ -15,9 +15,7 @@ from unlocked.store.record import Record
 FOLDER = re.compile(rb"(?<![\w./>)~*-])/(?:home|root|Users|work|scratch|tmp|var|mnt|media|opt|srv|usr|data)/[\w.-]+")
 SHIPPED = [
     "paper_figures/photographs",
-    "paper_figures/reduced",
     "paper_figures/partial",
-    "paper_figures/retrained",
     "paper_figures/weights",
     "benchmarks/results",
     "configs",

@@ -195,7 +195,7 @@ def test_a_failed_upload_costs_no_table(monkeypatch):
 
 
 def test_the_command_line_comes_before_the_file():
-    study = set_up(GOSSIP | {"scale": "reduced"}, scale="quick", set="seeds=[7]").plan.study
+    study = set_up(GOSSIP | {"scale": "photographs"}, scale="quick", set="seeds=[7]").plan.study
     assert {(run.scale, run.seed) for run in study.runs.values()} == {("quick", 7), ("quick", 100)}
 
 

@@ -30,15 +30,10 @@ def made(tmp_path_factory):
 
 @pytest.fixture
 def three(made, tmp_path):
-    """Sources of three runs: one shipped with its history, one trained again with another result, one only listed."""
+    """Sources of three runs: one shipped with its history, and two that are only listed."""
     own = Sources(made.plan, tmp_path / "results", shutil.copytree(made.figures, tmp_path / "figures"))
     runs_table.tabulate_runs(made).head(3).to_csv(own.table_of_runs, index=False)
     archive.pack(made.records[:1], own.shipped_runs)
-    again = [
-        dataclasses.replace(one, history=one.history.assign(value=0.75), summary=one.summary | {"metrics": {}})
-        for one in made.records
-    ]
-    archive.pack(again[:2], own.figures / "retrained" / "quick.zip")
     return own
 
 
@@ -102,15 +97,13 @@ def test_runs_without_shipped_histories_are_marked_and_diverged_ones_in_no_mean(
     assert there.pop(lost.run_id)["summary"]["status"] == "diverged"
     found = [there.pop(one.run_id) for one in made.records[:3]]
     assert not there
-    assert [len(run["history"]) for run in found] == [2, 2, 0]
-    assert [run["summary"]["test_accuracy"] for run in found] == [0.5, 0.75, 0.5]
+    assert [len(run["history"]) for run in found] == [2, 0, 0]
+    assert [run["summary"]["test_accuracy"] for run in found] == [0.5] * 3
     marks = [[tag for tag in run["tags"] if tag.startswith("history:")] for run in found]
-    assert marks == [[], ["history:retrained"], ["history:none"]]
-    assert "Tables and verdicts use the first training" in found[1]["notes"]
+    assert marks == [[], ["history:none"], ["history:none"]]
     assert json.loads(found[2]["config"])["workers"]["value"] == 4
     report = reports.write(three)[0].read_text()
-    assert "1 of 3 runs (tag history:retrained)" in report
-    assert "1 of 3 runs (tag history:none)" in report
+    assert "2 of 3 runs (tag history:none)" in report
     assert "Not shown: 1 run that diverged" in report
 
 
@@ -163,11 +156,6 @@ def test_a_server_that_takes_nothing(three, monkeypatch, tmp_path):
             sync.upload(three, TO)
 
 
-def test_retrained_runs_count_in_no_result(three):
-    assert (len(three.finished), len(three.retrained)) == (1, 1)
-    assert [*three.runs.runs["test_accuracy"]] == [0.5] * 3
-
-
 def test_only_runs_with_curves_are_browsed(three):
     assert len([*sync.browse(three).iterdir()]) == 2
 
@@ -208,7 +196,7 @@ def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
     for name, one in sources.mirrored.items():
         assert [row["_step"] for row in there[name]["history"]] == sorted({*one.history["step"]})
         assert there[name]["exit"] == 0
-        if name not in sources.retrained and math.isfinite(accuracy := table.at[name, "test_accuracy"]):
+        if math.isfinite(accuracy := table.at[name, "test_accuracy"]):
             assert there[name]["summary"]["test_accuracy"] == pytest.approx(accuracy)
 
 

@@ -13,12 +13,12 @@ from unlocked.store.provenance import run_git
 
 def test_an_installed_package_is_not_written_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands write changed files to the current folder, where they take precedence over the installed ones."""
-    carried = tmp_path / "site" / "configs" / "pilot" / "reduced.yaml"
+    carried = tmp_path / "site" / "configs" / "scales" / "mine.csv"
     monkeypatch.setattr(paths, "WHEEL_COPY", tmp_path / "site")
     monkeypatch.chdir(tmp_path)
     assert paths.current_path(carried) == carried
     own = paths.writable_path(carried)
-    assert own == Path("configs/pilot/reduced.yaml")
+    assert own == Path("configs/scales/mine.csv")
     own.parent.mkdir(parents=True)
     own.touch()
     assert paths.current_path(carried) == own

@@ -40,10 +40,10 @@ def test_a_wrong_word_is_one_line(line, told):
         parse(line)
 
 
-@pytest.mark.parametrize("first", ["--config=scale=gpu", "-Cscale=gpu", "--config scale=gpu"])
+@pytest.mark.parametrize("first", ["--config=scale=paper", "-Cscale=paper", "--config scale=paper"])
 def test_no_setting_and_no_target_is_lost(first):
     parsed = parse(f"results/quick/report.html {first} -n --config threads=2 acid")
-    assert parsed.config == ["scale=gpu", "threads=2"]
+    assert parsed.config == ["scale=paper", "threads=2"]
     assert {*parsed.targets} == {"acid", "results/quick/report.html"}
 
 
@@ -53,13 +53,15 @@ def test_all_cores_are_only_the_default_on_this_machine(line):
     assert parse("acid").cores >= 1
 
 
-@pytest.mark.parametrize("line", ["report --scale reduced", "runs --against=x", "doctor", "report --wandb --dry-run"])
+@pytest.mark.parametrize(
+    "line", ["report --scale photographs", "runs --against=x", "doctor", "report --wandb --dry-run"]
+)
 def test_commands_of_the_program(line):
     assert cli.insert_reproduce(line.split()) == line.split()
 
 
 @pytest.mark.parametrize(
-    "line", ["", "-n", "report", "claims --config scale=reduced", "report --dry-run", "acid report"]
+    "line", ["", "-n", "report", "claims --config scale=photographs", "report --dry-run", "acid report"]
 )
 def test_what_the_workflow_builds(line):
     assert cli.insert_reproduce(line.split()) == ["reproduce", *line.split()]

@@ -23,7 +23,7 @@ from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
 from unlocked.planning.sheet import SCALES
 from unlocked.planning.shipped_files import read_packed_ids
-from unlocked.report import build, redraw, runs_table
+from unlocked.report import build, runs_table
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive, integrity, provenance, record
 from unlocked.store.catalogue import Catalogue
@@ -71,7 +71,7 @@ def choose(plan, results, targets=(), at_once=1, **settings):
 
 
 def draw(plan, results, name=TABLE):
-    files = {path.suffix: path for path in redraw.build(plan.item(name), plan, results, results.parent / "figures")}
+    files = {path.suffix: path for path in build.build(plan.item(name), plan, results, results.parent / "figures")}
     return pd.read_csv(files[".csv"]), files[".md"].read_text()
 
 
@@ -141,7 +141,7 @@ def test_a_cell_outside_the_grids_has_the_setting_of_its_table(plan):
             "nearest is 'acid_table_4 method=baseline graph=complete'",
         ),
         ({"cells": "acid_table_4 seed=7"}, r"have the seeds \[0\]"),
-        ({"cells": "acid_strength"}, "build it as a target"),
+        ({"cells": "acid_engines"}, "build it as a target"),
         ({"cells": None}, "must name a table"),
         ({"hours": 0}, "hours = 0"),
         ({"hours": 1, "reuse": "shipped"}, "leave it out"),
@@ -172,17 +172,17 @@ def test_ten_hours_of_a_gpu_give_verdicts_on_the_main_claims(results, pretend):
     main = {name: claim for name, claim in plan.claims.items() if claim.config.main}
     assert {claim.config.paper for claim in main.values()} == {"acid", "forward_gradient"}
     judged = claims.tabulate_verdicts(main, Sources(plan, results, results).frames)
-    deciding = judged[~judged["limit"]]
-    assert claims.NOT_RUN not in {*deciding["verdict"]}
-    assert {*deciding["n"]} == {3}
+    assert claims.NOT_TESTED not in {*judged["claim_verdict"]}
 
 
 def test_hours_keep_their_order_and_go_on(results, pretend):
-    plan = read_plan("gpu")
+    plan = read_plan("paper")
     everything = choose(plan, results, hours=1e6).runs
     assert {*everything} >= {*plan.default_runs}
     seconds = {name: plan.possible_runs[name].estimate().seconds for name in everything}
-    of_claims = {name for claim in plan.claims.values() if claim.config.main for name in claim.runs}
+    of_claims = {
+        name for claim in plan.claims.values() if claim.config.main for cell in claim.cells for name in cell.possible
+    }
     of_cells = {name for one in select_cells(plan, "", any_seed=True) for name in one.runs} - of_claims
     seeds = [plan.possible_runs[name].seed for name in everything if name in of_cells]
     assert seeds == sorted(seeds)
@@ -218,13 +218,12 @@ def test_shipped_cells_are_trained_only_on_request(plan, results):
     assert len(choose(plan, results, cells=TABLE, again=True).runs) == 18
 
 
-def test_a_changed_scale_keeps_the_shipped_choice_and_thinning_replaces_it():
+def test_a_changed_scale_trains_the_same_cells():
     def count(*changes):
         return [len(cell.runs) for cell in Plan("photographs", changes, only=[TABLE]).item(TABLE).cells]
 
     assert count("forward_gradient.training.optim.epochs=3") == count() == [0] * 16 + [1, 0]
-    assert count("shipped=null") == count("forward_gradient.thinning=[]") == [3] * 18
-    assert count("forward_gradient.thinning=[{when: {guess: ntk}, seeds: 1}]") == [3] * 4 + [1] * 4 + [3] * 10
+    assert count("seeds=[3,4]") == [0] * 16 + [2, 0]
 
 
 def test_a_new_cell_stands_beside_the_shipped_ones_also_on_another_machine(plan, results, pretend, tmp_path):
@@ -276,7 +275,7 @@ def test_figures_are_drawn_from_any_one_curve(plan, results):
 
 def test_the_narrow_ring_is_drawn_from_the_shipped_runs_and_hours_train_the_others(results):
     plan = read_plan("paper")
-    files = {path.suffix: path for path in redraw.build(plan.item("acid_narrow_ring"), plan, results, results)}
+    files = {path.suffix: path for path in build.build(plan.item("acid_narrow_ring"), plan, results, results)}
     shipped = FIGURES / "partial" / "paper" / "acid" / "narrow_ring.csv"
     assert files[".csv"].read_bytes() == shipped.read_bytes()
     caption = json.loads(files[".json"].read_text())["caption"]
@@ -296,8 +295,8 @@ def test_tables_are_drawn_without_any_run_of_ones_own(results):
 
 
 def test_agreement_counts_shared_runs_once(results):
-    item = read_plan("reduced").item("forward_gradient_agreement")
-    cells = measure_agreement(load_context(item, read_plan("reduced"), results))
+    item = read_plan("photographs").item("forward_gradient_agreement")
+    cells = measure_agreement(load_context(item, read_plan("photographs"), results))
     trained = [cell.runs for cell in item.cells if cell.runs]
     assert cells["counted"].sum() == len({*trained}) < len(trained)
     assert not cells["orderings"][~cells["counted"]].any()
@@ -308,13 +307,12 @@ def test_wandb_reports_and_views_of_every_scale(scale, results, pretend):
     """The shipped scales with one more run, and the others with only that run."""
     pretend(*runs_of(read_plan(scale), f"{MISSING} seed=0").values())
     sources = Sources(read_plan(scale), results, results.parent / "paper_figures")
-    if read_plan(scale).scale.head.shipped:
+    if read_plan(scale).scale.is_shipped:
         sources = replace(sources, figures=Path("paper_figures").absolute())  # only the shipped ones, see conftest.py
     _, forward = reports.write(sources)
     assert f"item:{TABLE}" in forward.read_text()
     views = [*reports.list_views(sources)]
     assert [view._to_model() for view in views]
-    assert scale != "reduced" or [len(view.sections[0].panels) for view in views] == [5, 5, 5]
 
 
 def test_other_metrics_are_listed(capsys):
@@ -331,8 +329,8 @@ def test_the_listed_command_trains_one_cell(tmp_path, results, pretend, monkeypa
     pretend(*runs_of(plan, "published=92.8").values())
     table = runs_table.write(Sources(plan, results, tmp_path), tmp_path / "paper_figures" / "quick" / "runs.csv")
     shutil.rmtree(results)  # now this run is like a shipped one
-    cell = "acid_table_4 method=allreduce workers=32"  # which `acid.workers` leaves out
-    assert cli.main(["cells", cell, "--json", "--set", "acid.workers=[4]", "--runtime", "wandb=disabled"]) == 0
+    cell = "acid_table_4 method=allreduce workers=32"
+    assert cli.main(["cells", cell, "--json", "--runtime", "wandb=disabled"]) == 0
     (row,) = json.loads(capsys.readouterr().out)
     settings = tuple(shlex.split(row["command"].partition("--config")[2]))
     done = finish(snakemake(settings=settings), tmp_path)

@@ -1,4 +1,4 @@
-"""Tests `unlocked doctor`: its findings about a machine, its advice, and the estimated costs of each scale."""
+"""Tests `unlocked doctor`: its findings about a machine, and its advice."""
 
 from pathlib import Path
 from types import SimpleNamespace
@@ -6,24 +6,19 @@ from types import SimpleNamespace
 import pytest
 
 from unlocked import cli
-from unlocked.papers import PAPERS
-from unlocked.planning import plan
 from unlocked.workflow import doctor
 
 
 def test_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    """The command exits with 0; it prints the findings, with advice on problems, and the costs of each paper."""
-    monkeypatch.setattr(doctor, "SCALES", ("quick",))
-    monkeypatch.setattr(doctor, "time_gradient", lambda *net: 1e-3)
+    """The command exits with 0; it prints the findings, with advice on problems."""
     monkeypatch.chdir(tmp_path)
     assert cli.main(["doctor"]) == 0
     lines = capsys.readouterr().out.splitlines()
-    findings = {line[2:34].strip(): line for line in lines[: lines.index("")]}
+    findings = {line[2:34].strip(): line for line in lines}
     assert {"python", "torch", "snakemake", "wandb", "cores", "memory", "gpu", "slurm", "disk"} <= findings.keys()
     assert findings["data digits"].startswith("  ")
     assert findings["data imagenet32"].startswith("! ")
     assert "image-net.org" in findings["data imagenet32"]
-    assert all(f"quick {paper}".split() == row.split()[:2] for paper, row in zip(PAPERS, lines[-2:], strict=True))
 
 
 def test_versions_against_the_lock() -> None:
@@ -68,21 +63,3 @@ def test_slurm(answer: str | None, words: str, tmp_path: Path, monkeypatch: pyte
         (tmp_path / name).chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/bin:/bin" if answer is not None else str(tmp_path))
     assert words in str(doctor.check_slurm())
-
-
-def test_a_slow_machine_takes_longer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The estimated time grows with the measured slowness and shrinks with the number of cores.
-
-    It is at least that of the longest run. On a GPU runs are trained one after the other.
-    """
-    monkeypatch.setattr(doctor, "usable_cores", lambda: 4)
-    few = plan.Plan("quick", ["seeds=[0]", "acid.training.workers=4"])
-    one, three, gpu = (next(doctor.estimate_costs(few, *on)) for on in ((1.0, "cpu"), (3.0, "cpu"), (1.0, "cuda")))
-    assert three["hours"] == pytest.approx(3 * one["hours"])
-    assert one["hours"] / 4 <= one["wall_hours"] <= one["hours"] == gpu["wall_hours"]
-
-
-def test_the_measurement_is_a_time() -> None:
-    """The measured time of a gradient is positive, and shorter for the smaller network."""
-    seconds = {name: doctor.time_gradient(*net, "cpu") for name, net in doctor.CALIBRATION.items()}
-    assert 0 < seconds["quick"] < seconds["reduced"]

@@ -24,8 +24,6 @@ from unlocked.workflow.setup import read_setup
 
 TINY = "seeds=[0] acid.training.workers=4 acid.training.optim.epochs=1 acid.training.evaluation.points=2"
 TINY_CLAIMS = TINY + (
-    " acid.workers=[4,8] acid.largest=8 acid.straggler_workers=4"
-    " forward_gradient.widths=[0.03125,0.0625] forward_gradient.tangents=1"
     " forward_gradient.training.model.width=0.03125 forward_gradient.training.data.train_limit=64"
     " forward_gradient.training.data.test_limit=40 forward_gradient.training.optim.batch_size=32"
     " forward_gradient.training.optim.epochs=1 forward_gradient.training.evaluation.points=2"
@@ -249,16 +247,16 @@ def test_the_report_is_one_file(built: Path, snakemake: Snakemake) -> None:
 
 def test_a_shipped_scale_is_drawn_again(project: Path, snakemake: Snakemake) -> None:
     """With `reuse=shipped` a figure is drawn from its own shipped files, without any run; its data stay the same."""
-    shipped = config.ROOT / "paper_figures" / "reduced"
-    own = project / "paper_figures" / "reduced"
+    shipped = config.ROOT / "paper_figures" / "photographs"
+    own = project / "paper_figures" / "photographs"
     (own / "acid").mkdir(parents=True)
     for path in (shipped / "runs.csv", *(shipped / "acid").glob("figure_1.*")):
         shutil.copy(path, own / path.relative_to(shipped))
     (own / "acid" / "figure_1.pdf").write_text("an old one")
-    snakemake("acid_figure_1", changes="", settings=("scale=reduced", "reuse=shipped"))
+    snakemake("acid_figure_1", changes="", settings=("scale=photographs", "reuse=shipped"))
     assert (own / "acid" / "figure_1.pdf").read_bytes().startswith(b"%PDF")
     assert (own / "acid" / "figure_1.csv").read_bytes() == (shipped / "acid" / "figure_1.csv").read_bytes()
-    assert not list((project / "results" / "reduced").rglob("summary.json"))
+    assert not list((project / "results" / "photographs").rglob("summary.json"))
 
 
 @pytest.mark.long
@@ -271,10 +269,10 @@ def test_claims_are_judged(project: Path, snakemake: Snakemake) -> None:
     snakemake("claims", **own)
     found = pd.read_csv(project / "judged_figures" / "quick" / "claims" / "verdicts.csv")
     assert set(found["id"]) == set(config.read_yaml(config.CONFIGS / "claims.yaml"))
-    assert "not run" not in set(found["verdict"])
+    assert found["pairs"].sum() > 100
     assert (project / "judged_figures" / "quick" / "claims" / "effects.pdf").read_bytes().startswith(b"%PDF")
     assert "Nothing to be done" in (again := snakemake("claims", **own)).stderr + again.stdout
-    with edited(project / "configs" / "claims.yaml", "between: [-0.5, 0.5]", "between: [-0.4, 0.4]"):
+    with edited(project / "configs" / "claims.yaml", "below: 1.03", "below: 1.02"):
         assert waiting(snakemake("claims", "-n", **own)) == {"claims", "claims_effects", "claims_verdicts"}
 
 
@@ -314,7 +312,12 @@ def test_options_round_trip() -> None:
 
     Snakemake passes `true` on as text, which is converted.
     """
-    values = {"set": "seeds=[3] acid.workers=[4,8]", "threads": 2, "channels_last": "true", "wandb_upload": "true"}
+    values = {
+        "set": "seeds=[3] acid.training.optim.milestones=[0.4,0.8]",
+        "threads": 2,
+        "channels_last": "true",
+        "wandb_upload": "true",
+    }
     setup = read_setup(values)
     assert setup.settings.wandb_upload is True
     again = cli.read_plan(cli.parser().parse_args(["train", *shlex.split(setup.format_options())]))

@@ -30,10 +30,7 @@ from unlocked.plugins import load_plugins
 from unlocked.settings import build, list_dotted_names, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
-SCALED = (
-    "data.name",
-    "model.width",
-)  # settings in which a run may differ from its published cell; curves show their runs' own
+SCALED = ("data.name", "model.width")  # settings in which a run may differ from its published cell
 NO_ROW = "the sheet has no row for it"
 
 
