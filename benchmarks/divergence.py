@@ -18,7 +18,6 @@ from tabulate import tabulate
 
 from unlocked.papers.acid import common
 from unlocked.planning import config
-from unlocked.planning.additions import change_run
 from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
 from unlocked.settings import flatten
@@ -52,7 +51,7 @@ def train(words: list[str], epochs: float, data_root: str) -> dict[str, object]:
     plan = Plan("paper", runtime={"data_root": data_root}, only=["acid_table_4"])
     [ring] = select_cells(plan, "acid_table_4 method=acid graph=ring workers=64 seed=0")
     changes = SMALL | {"evaluation.points": round(300 / EVERY)} | flatten(config.from_dotlist(words))
-    run = change_run(plan, plan.possible_runs[ring.runs[0]], changes)
+    run = plan.change_run(plan.possible_runs[ring.runs[0]], changes)
     allocator.keep_freed_memory()
     runner.prepare_torch(run)
     made = provenance.describe_process()

@@ -1,4 +1,4 @@
-"""Tests plugins and the setting `compare`. `test_wheel.py` follows the manual's page on them."""
+"""Tests plugins. `test_wheel.py` follows the manual's page on them."""
 
 import copy
 import json
@@ -10,7 +10,6 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-import pandas as pd
 import pytest
 import torch
 from torch import nn
@@ -28,7 +27,9 @@ from unlocked.papers.acid import common
 from unlocked.planning import config
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.planning.selection import select_cells
+from unlocked.report.sources import Sources
+from unlocked.report.study import Results
+from unlocked.report.study_pages import write_results
 from unlocked.store import integrity, record
 from unlocked.training import runner
 from unlocked.vision import auxiliary, blocks, models, networks  # noqa: F401 - their registries are restored
@@ -72,23 +73,26 @@ def forget(tmp_path, monkeypatch):
     restore()
 
 
-def plan_of(code, compare, *changes):
+def plan_of(code, comparison, *changes):
+    """Return the plan of a study with two methods: a cell, and what follows `with`."""
     Path("mine.py").write_text(HEAD + code)
-    runtime = {"plugins": "mine.py", "compare": compare, "wandb": "disabled"}
-    return Plan("quick", [*SHORT, *changes], runtime, only=compare.split()[:1])
+    like, _, words = comparison.partition(" with ")
+    methods = {"theirs": {}, "ours": config.from_dotlist(words.split())}
+    Path("mine.yaml").write_text(json.dumps({"like": like, "methods": methods}))
+    return Plan("quick", [*SHORT, *changes], {"plugins": "mine.py", "wandb": "disabled"}, study=Path("mine.yaml"))
 
 
 def list_pairs(plan):
-    (item,) = plan.items.values()
-    return [[*map(plan.possible_runs.get, pair)] for addition in item.additions for pair in addition.runs.items()]
+    return [*zip(*(map(plan.runs.get, arm.candidates[0].runs) for arm in plan.study.arms), strict=True)]
 
 
-def train_and_draw(plan):
-    runner.train([run for pair in list_pairs(plan) for run in pair], Path("results"))
-    (item,) = plan.items.values()
-    runtime = [f"{key}={value}" for key, value in plan.runtime.items()]
-    assert cli.main(["item", item.name, "--set", *plan.overrides, "--runtime", *runtime]) == 0
-    return item.stem(Path("paper_figures"), "quick")
+def read_results(plan):
+    return Results(plan.study, Sources(plan, Path("results"), Path("figures")).frames)
+
+
+def train_study(plan):
+    runner.train([*plan.runs.values()], Path("results"))
+    return read_results(plan)
 
 
 def accuracy_of(run):
@@ -143,15 +147,12 @@ KINDS = {  # by comparison: a plugin, and the replacement that gives it a wrong 
 @pytest.mark.parametrize("compare", KINDS)
 def test_each_kind_gets_a_row_and_a_record_that_opens_without_it(compare, forget):
     plan = plan_of(KINDS[compare][0], compare)
-    stem = train_and_draw(plan)
+    _, ours = train_study(plan).numbers.itertuples()
     ((paper, added),) = list_pairs(plan)
     assert integrity.is_valid(integrity.folder_of(Path("results"), added), replace(added))
     assert (paper.seed, paper.optim, paper.data) == (added.seed, added.optim, added.data)
     forget()
-    *_, values, differences = json.loads(stem.with_suffix(".json").read_text())["table"]["rows"]
-    assert values[0].startswith("‡ own")
-    assert f"{accuracy_of(added):.1f}" in values
-    assert f"{accuracy_of(added) - accuracy_of(paper):+.2f} (1 seed)" in differences
+    assert (ours.test_accuracy, ours.difference) == (accuracy_of(added), accuracy_of(added) - accuracy_of(paper))
     stored = record.load(integrity.folder_of(Path("results"), added))
     assert stored.summary["provenance"]["plugins"][0].endswith("own of mine.py")
     assert stored.run.identity() == added.identity()
@@ -239,68 +240,30 @@ def test_a_rules_state_survives_a_checkpoint(execution, tiny_run, data_of):
     assert torch.equal(whole.engine.x, resumed.engine.x)
 
 
-def test_differences_are_paired_and_a_label_stays_text():
+def test_a_label_stays_text():
     code = f"rules.register('own', label={LABEL!r})(type('Own', (rules.Acid,), {{}}))"
-    plan = plan_of(code, f"{RING} with method=own", "seeds=[0,1,2]")
-    stem = train_and_draw(plan)
-    differences = pd.Series([accuracy_of(added) - accuracy_of(paper) for paper, added in list_pairs(plan)])
-    row = pd.read_csv(stem.with_suffix(".csv")).iloc[-1]
-    assert (row["added"], row["pairs"]) == (f"‡ {LABEL}", 3)
-    assert row["difference_high"] == pytest.approx(differences.mean() + 4.3027 * differences.sem(), abs=1e-3)
-    assert r"‡ =a\_b\_ &amp; &lt;b&gt;β &#36;x{ \\q\|" in stem.with_suffix(".md").read_text()
-    assert r"=a\_b\_ \& $<$b$>$$\beta$ \$x\{ \textbackslash{}q$|$" in stem.with_suffix(".tex").read_text()
-    assert cli.main(["report"]) == 0
-    assert "=a_b_ &amp; &lt;b&gt;β" in Path("results/quick/report.html").read_text()
+    write_results(train_study(plan_of(code, f"{RING} with method=own")), Path("mine"))
+    assert r"=a\_b\_ &amp; &lt;b&gt;β \$x{ \\q\|" in Path("mine/table.md").read_text()
+    assert r"=a\_b\_ \& $<$b$>$$\beta$ \$x\{ \textbackslash{}q$|$" in Path("mine/table.tex").read_text()
     if shutil.which("pdflatex"):
-        body = rf"\input{{{stem}}} {latex.escape_text(' '.join(map(chr, range(0xA1, 0x400))) + '中')}"
-        Path("a.tex").write_text(rf"\documentclass{{article}}{latex.PREAMBLE}\begin{{document}}{body}\end{{document}}")
-        subprocess.run(["pdflatex", "-halt-on-error", "a"], check=True)
+        Path("mine/table.tex").write_text(latex.escape_text(" ".join(map(chr, range(0xA1, 0x400))) + "中"))
+        subprocess.run(["pdflatex", "-halt-on-error", "page"], cwd="mine", check=True)
 
 
-def test_verdicts_and_agreement_keep_their_runs():
-    plain, compared = (Plan("quick", runtime={"compare": text}) for text in ("", f"{RING} with rate=3"))
-    assert [name for name, item in plain.items.items() if item != compared.items[name]] == ["acid_table_4"]
-    assert plain.claims == compared.claims
-
-
-TRAINED = [
-    *(f"acid_{name}" for name in ("table_4", "table_5", "table_6", "figure_1", "figure_3", "figure_4", "figure_5")),
-    *(f"forward_gradient_table_{number}" for number in range(2, 13)),
-    *(f"forward_gradient_figure_{number}" for number in range(2, 10)),
-]
-USUAL = ("acid_table_6", "forward_gradient_figure_4")
-
-
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.long] * (name not in USUAL)) for name in TRAINED]
-)
-def test_any_item_takes_a_method(name):
-    """A change without effect on the results must give the values of the compared runs."""
-    plan = Plan("quick", only=[name])
-    words = select_cells(plan, name)[-1].words
-    stem = train_and_draw(
-        plan_of("", f"{words} with optim.weight_decay=0.000500000000001", "acid.training.optim.epochs=2")
-    )
-    numbers = pd.read_csv(stem.with_suffix(".csv"))
-    added = numbers["added"].notna()
-    column = "ours" if "table" in name else "mean"
-    assert {*numbers.loc[added, column]} == {*numbers.loc[~added, column].dropna()} != set()
-    assert "+0.00 (1 seed)" in stem.with_suffix(".json").read_text()
-
-
-@pytest.mark.parametrize(
-    ("compare", "says"),
-    [
-        (RING, "must be a table or figure, cells, and changes"),
-        (f"{RING} with rate=1", "changes nothing"),
-        (f"{RING} with strength=2", "is no setting of Baseline"),
-        (f"{RING} with seed=3", "cannot differ"),
-        ("acid_table_3 with rate=3", "has no trainings"),
-    ],
-)
-def test_a_wrong_comparison_is_refused(compare, says):
-    with pytest.raises(SettingError, match=says):
-        plan_of("", compare)
+def test_the_bytes_of_a_rule_are_those_of_its_messages_also_after_a_pause():
+    code = """
+@rules.register("own")
+class Own(rules.Rule):
+    def send(self): return {"half": self.x.half()}
+    def receive(self, message): super().receive(message["half"].float())
+"""
+    ((theirs, ours),) = list_pairs(plan_of(code, f"{RING} with method=own"))
+    runner.train([replace(ours, runtime=replace(ours.runtime, until=0.3))], Path("results"))
+    runner.train([theirs, ours], Path("results"))
+    whole, half = (record.load(integrity.folder_of(Path("results"), run)).summary for run in (theirs, ours))
+    assert half["provenance"]["resumed"] == 1
+    assert [[steps, pairs, 2 * sent] for steps, pairs, sent in half["counts"]["traffic"]] == whole["counts"]["traffic"]
+    assert whole["counts"]["traffic"][-1][:2] == [whole["counts"]["gradients"], whole["counts"]["communications"]]
 
 
 @pytest.mark.long
@@ -515,13 +478,10 @@ def test_preloading_without_the_plugin_does_not_fix_a_runs_code(forget, monkeypa
 
 def test_an_edited_method_does_not_show_its_predecessors_value(forget):
     compare = f"{RING} with method=own"
-    stem = train_and_draw(plan_of(KINDS[compare][0], compare))
+    train_study(plan_of(KINDS[compare][0], compare))
     forget()
-    plan_of(KINDS[compare][0].replace("x * 1", "x * 2"), compare)
-    assert (
-        cli.main(["item", "acid_table_4", "--set", *SHORT, "--runtime", "plugins=mine.py", f"compare={compare}"]) == 0
-    )
-    assert json.loads(stem.with_suffix(".json").read_text())["table"]["rows"][-1][:2] == ["‡ own", "not run"]
+    edited = plan_of(KINDS[compare][0].replace("x * 1", "x * 2"), compare)
+    assert read_results(edited).numbers["seeds"].tolist() == [1, 0]
 
 
 @pytest.mark.parametrize(

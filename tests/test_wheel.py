@@ -1,7 +1,6 @@
 """Tests the built wheel: the methods need only its required libraries, and the artifact works in an empty folder."""
 
 import os
-import re
 import shutil
 import subprocess
 import sys
@@ -10,7 +9,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-import yaml
 
 from unlocked import cli
 from unlocked.planning.config import ROOT
@@ -139,8 +137,6 @@ def test_the_wheel_is_small_and_typed(wheel: Path) -> None:
 COMMANDS = """
 import sys
 from unlocked import cli
-from unlocked.workflow import doctor
-doctor.SCALES = ["quick"]  # the others take long
 for line in sys.argv[1:]:
     assert cli.main(line.split()) == 0, line
 """
@@ -169,32 +165,16 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("short", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_the_page_on_own_methods_can_be_followed(short: bool, site: Path, tmp_path: Path) -> None:
-    """The commands are run as they are written. With `short`, only that for gossip is, and with fewer steps."""
-    if short:
-        quick = site / "unlocked/shipped/configs/scales/quick.yaml"
-        scale = yaml.safe_load(quick.read_text())
-        scale["acid"]["large"]["epochs"] = 1
-        scale["acid"]["training"]["evaluation"]["points"] = 2
-        quick.write_text(yaml.safe_dump(scale, sort_keys=False))
+def test_the_page_on_own_methods_can_be_followed(site: Path, tmp_path: Path) -> None:
     for path in (ROOT / "examples").glob("my_*.py"):
         assert len(path.read_text().splitlines()) <= 30
         shutil.copy(path, tmp_path)
-    forward, gossip = (ROOT / "docs" / "own_method.md").read_text().split("```")[1::2]
-    script = "\n".join([f'unlocked() {{ "{sys.executable}" -P -m unlocked "$@"; }}', "" if short else forward, gossip])
+    study, command = (ROOT / "docs" / "own_method.md").read_text().split("```")[1::2]
+    (tmp_path / "dfa.yaml").write_text(study.removeprefix("yaml"))
+    script = f'unlocked() {{ "{sys.executable}" -P -m unlocked "$@"; }}\n{command}'
     environment = {key: value for key, value in os.environ.items() if not key.startswith("WANDB_")}
     environment["PYTHONPATH"] = str(site)
     done = subprocess.run(["bash", "-ec", script], cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    runs = [int(count) for count in re.findall(r"(\d+) runs to train", done.stderr)]
-    assert runs == ([6] if short else [2, 2, 6])
-    assert "cannot be checked" not in done.stderr
-    assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == sum(runs)
-    for name in () if short else ("report.html", "wandb_report_forward_gradient.json"):
-        assert "‡ direct feedback alignment" in (tmp_path / "results" / "quick" / name).read_text()
-    report = (tmp_path / "results/quick/wandb_report_acid.json").read_text()
-    assert re.search(r"but method=quasi_global \S+ options.beta=0.8\. Paired difference .*?\] \(2 seeds\)", report)
-    assert "‡ quasi-global momentum" in (tmp_path / "paper_figures/quick/acid/figure_5.csv").read_text()
-    written = {path.name for path in tmp_path.iterdir() if path.suffix != ".py"}
-    assert written <= {"results", "paper_figures", ".snakemake", "__pycache__"}
+    assert len([*tmp_path.glob("results/quick/*/*/summary.json")]) == 2
+    assert "direct feedback alignment" in (tmp_path / "dfa" / "wandb_report.json").read_text()

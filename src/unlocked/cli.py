@@ -215,7 +215,9 @@ def reproduce(arguments: argparse.Namespace) -> None:
 
 def study(arguments: argparse.Namespace) -> None:
     """Compare your methods as a file describes it: tune, train, and write a table and figures."""
-    run_snakemake([*arguments.words, "--config", f"study={arguments.file}"])
+    is_brief = {"-n", "--dry-run", "--dryrun"} & {*arguments.words} and "log=full" not in arguments.words
+    quiet = ["--quiet", "all"] if is_brief else []  # the notes have the runs and their time
+    run_snakemake([*arguments.words, *quiet, "--config", f"study={arguments.file}"])
 
 
 def cells(arguments: argparse.Namespace) -> None:

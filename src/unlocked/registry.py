@@ -111,9 +111,9 @@ def set_look(kind: str, name: str, label: str, colour: str) -> None:
 
 
 def find_look(setting: str, value: object) -> tuple[str, str]:
-    """Return label and colour for the value of a setting: those of a user's entry, else `setting=value` and none."""
+    """Return label and colour for the value of a setting: those of a user's entry, or else empty."""
     looks = (_LOOKS.get((entry.kind, entry.name)) for entry in list_entries({setting: value}.get))
-    return next(looks, None) or (f"{setting}={value}", "")
+    return next(looks, None) or ("", "")
 
 
 class Entry(NamedTuple):

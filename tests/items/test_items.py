@@ -271,8 +271,6 @@ def test_the_narrow_ring_has_our_accuracies_and_the_published_ones(of):
     assert f"CIFAR-10: {quoted}." in context.caption
 
 
-
-
 def test_the_narrow_ring_is_drawn_from_all_reduce_alone(of):
     context = of("acid_narrow_ring")
     alone = context.frames.select(method="allreduce")

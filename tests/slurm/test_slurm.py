@@ -152,14 +152,18 @@ def test_an_adapted_profile_trains_a_plugin(tmp_path):
         re.sub(r"# (slurm_partition|constraint|qos|slurm_extra)", r"\1", profile)
     )
     shutil.copy(flow.ROOT / "examples/my_rule.py", tmp_path)
-    compare = "compare=acid_table_4 method=acid graph=ring workers=4 with method=heavy_ball"
+    like = "acid_table_4 method=acid graph=ring workers=4"
+    (tmp_path / "ours.yaml").write_text(f"like: {like}\nmethods: {{heavy ball: {{method: heavy_ball}}}}")
     done = snakemake(
-        tmp_path, tmp_path / "mine", *SHORT_WAITS, settings=("plugins=my_rule.py", compare, "threads=2", "log=full")
+        tmp_path,
+        tmp_path / "mine",
+        *SHORT_WAITS,
+        settings=("plugins=my_rule.py", "study=ours.yaml", "threads=2", "log=full"),
     )
     assert done.returncode == 0, done.stderr
     job = described(re.findall(r"SLURM jobid (\d+)", done.stderr)[-1])
     assert (job["Features"], job["OverSubscribe"], job["CPUs/Task"]) == ("a100", "NO", "2")
-    assert "‡ heavy ball" in done.stdout
+    assert "heavy ball" in done.stdout
 
 
 @pytest.mark.usefixtures("slurm")

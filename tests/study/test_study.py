@@ -1,5 +1,6 @@
 """Tests studies: their files, the fairness of their tuning, their tables, and whole calls from an empty folder."""
 
+import contextlib
 import json
 import math
 import re
@@ -12,17 +13,23 @@ import numpy as np
 import pandas as pd
 import pytest
 import scipy.stats
+import torch
 import yaml
 from PIL import Image
 
 import flow
 from fakes import fake_record, wandb_here
+from scales import read_plan
 from unlocked.errors import SettingError
 from unlocked.items.frames import Frames
+from unlocked.planning.selection import select_cells
 from unlocked.report.sources import Sources
-from unlocked.report.study import Results, write_results
+from unlocked.report.study import Results
+from unlocked.report.study_pages import write_captions, write_results
 from unlocked.store import record
 from unlocked.tracking.study import upload_report, write_report
+from unlocked.training import runner
+from unlocked.vision import models
 from unlocked.workflow.choice import choose_work
 from unlocked.workflow.setup import read_setup
 
@@ -69,6 +76,7 @@ def invent_results(study, measure):
     values = {name: value for name, run in study.runs.items() if (value := measure(run)) is not None}
     runs = pd.DataFrame({"test_accuracy": pd.Series(values, dtype=float)})
     history = runs.rename_axis("run").reset_index().melt("run", var_name="metric").assign(step=1, epoch=1.0, index=-1)
+    history["virtual_time"] = 1.0
     return Results(study, Frames(runs.assign(diverged=runs["test_accuracy"].isna()), history))
 
 
@@ -104,6 +112,18 @@ def invent_results(study, measure):
         ({"settings": {"strength": 0.5}, "methods": {"ours": {"method": "baseline"}}}, "settings.strength"),
         ({"settings": {"rate": 2}, "methods": {"a": {"rate": 1}, "b": {"rate": 3}}}, "settings.rate"),
         ({"seeds": [0, 100]}, "tuning_seeds"),
+        ({"seeds": [*range(200, 2200)]}, "10,000"),
+        ({"tune": {f"optim.{key}": [*range(1, 101)] for key in ("lr", "clip", "weight_decay")}}, "10,000"),
+        ({"methods": {"ours": {"tune": {"strength": 0.5}}}}, "methods.ours.tune.strength"),
+        ({"methods": {"ours": {"method": "baseline", "tune": {"strength": [0.5]}}}}, "methods.ours.tune.strength"),
+        ({"methods": {"ours": {"rate": 2, "tune": {"rate": [1, 2]}}}}, "methods.ours.rate"),
+        ({"measures": ["test_acuracy"]}, "test_accuracy"),
+        ({"measures": ["step_seconds"]}, "measures"),
+        ({"measures": ["bytes_to_target"]}, "target"),
+        ({"target": {"test_accuracy": 90}}, "target"),
+        ({"measures": ["bytes_to_target"], "target": {"test_accuracy": 0.9}}, "percentage"),
+        ({"curves": {"test_accuracy": "weeks"}}, "curves.test_accuracy"),
+        ({"published": True}, "scale: paper"),
     ],
 )
 def test_a_mistake_gets_one_line(mistake, named):
@@ -134,7 +154,7 @@ def test_a_given_setting_outlasts_the_one_from_which_it_is_derived(entry):
 def test_the_caption_has_the_settings_of_the_runs():
     """Without `space`, which `like` has and backpropagation lacks."""
     file = {"like": "forward_gradient_table_3 published=88.9", "methods": {"a": {"guess": "global"}}}
-    caption = invent_results(set_up(file).plan.study, lambda _: 0.5).write_captions()["table"]
+    caption = write_captions(invent_results(set_up(file).plan.study, lambda _: 0.5))["table"]
     assert "target = global" in caption
     assert "space" not in caption
 
@@ -148,7 +168,7 @@ def test_runs_on_another_copy_of_the_data_are_neither_averaged_nor_paired():
     results = Results(study, Frames(runs, frames.history))
     assert results.numbers[["test_accuracy", "seeds", "pairs"]].round(6).to_numpy().tolist() == [[65, 2, 0], [60, 3, 2]]
     assert results.numbers["difference"][1] == 0
-    assert odd in results.write_captions()["table"]
+    assert odd in write_captions(results)["table"]
 
 
 @pytest.mark.parametrize("name", ["table.tex", "table.csv", "tuning.png"])
@@ -222,6 +242,123 @@ def test_the_validation_set_chooses_and_seeds_are_paired():
     assert (ours["difference_low"], ours["difference_high"]) == pytest.approx(100 * np.array(interval))
 
 
+def test_a_method_tunes_its_own_settings_and_its_trials_are_counted():
+    methods = {"theirs": {"method": "baseline"}, "ours": {"tune": {"strength": [0.25, 0.5, 1], "optim.lr": [0.3, 3]}}}
+
+    def measure(run):
+        return 1 - abs(run.get("strength", 0) - 0.5) - abs(run.optim.lr - 0.1) / 10
+
+    numbers = invent_results(set_up(GOSSIP | {"methods": methods}).plan.study, measure).numbers
+    assert numbers[["trials", "optim.lr"]].to_numpy().tolist() == [[3, 0.1], [6, 0.3]]
+    assert numbers["strength"].dropna().to_dict() == {1: 0.5}
+
+
+@pytest.mark.parametrize("scale", ["quick", "photographs", "paper"])
+@pytest.mark.parametrize("paper", ["acid", "forward_gradient"])
+def test_any_method_follows_any_cell(scale, paper):
+    methods = {
+        "acid": [{"method": "allreduce"}, *({"method": name, "graph": "ring"} for name in ("baseline", "acid"))],
+        "forward_gradient": [
+            {"target": "global", "guess": "global"},
+            {"target": "local", "guess": "local", "auxiliary": "cnn"},
+            *({"target": "global", "guess": guess, "space": "weight"} for guess in ("local", "ntk", "random")),
+        ],
+    }[paper]
+    plan = read_plan(scale)
+    runs = (plan.possible_runs[one.runs[0]] for one in select_cells(plan, paper))
+    for run in {tuple(map(run.get, ("method", "target", "guess", "span", "auxiliary"))): run for run in runs}.values():
+        for changes in methods:
+            changed = plan.change_run(run, changes)
+            assert ({key: changed[key] for key in changes}, changed.optim) == (changes, run.optim)
+
+
+def test_published_values_stand_beside_the_rows_that_are_their_experiments():
+    methods = {"all-reduce": {}, "acid": {"method": "acid", "graph": "ring"}}
+    methods["weaker"] = methods["acid"] | {"strength": 0.5}
+    file = {"like": "acid_table_4 method=allreduce workers=64", "scale": "paper", "published": True, "methods": methods}
+    results = invent_results(set_up(file | {"tune": {"optim.lr": [0.03, 0.3]}}).plan.study, lambda _: None)
+    assert [row[3] for row in results.tabulate()["blocks"][""]] == ["92.8 ± 0.2", "93.08 ± 0.20", "–"]
+
+
+@pytest.fixture(scope="module")
+def trained(tmp_path_factory):
+    """Three seeds of two methods, with the function that reads them for other entries of the file."""
+    methods = {"gossip": {}, "all-reduce": {"method": "allreduce"}}
+    settings = {"optim.epochs": 2, "evaluation.points": 8, "workers": 4, "optim.warmup_epochs": 0.5, "optim.lr": 0.1}
+    file = GOSSIP | {"methods": methods, "tune": {}, "settings": settings}
+    with contextlib.chdir(tmp_path_factory.mktemp("trained")):
+        setup = set_up(file, wandb="disabled")
+        runner.train([*setup.plan.runs.values()], setup.results)
+        frames = Sources(setup.plan, setup.results, setup.figures).frames
+    return lambda **entries: Results(set_up(file | entries).plan.study, frames)
+
+
+def test_the_way_to_a_target_is_that_to_the_first_evaluation_beyond_it(trained):
+    costs = ["gradients", "communications", "bytes", "time"]
+    results = trained(measures=[f"{cost}_to_target" for cost in costs], target={"test_accuracy": 50})
+    history = results.frames.history.pivot(index=["run", "step"], columns="metric", values="value").reset_index()
+    firsts = history[history["test_accuracy"] >= 50].groupby("run").first().groupby(results.frames.runs["method"])
+    gossip, allreduce = results.numbers["gradients_to_target"]
+    assert [gossip, allreduce] == pytest.approx(firsts["step"].mean().tolist())
+    assert results.numbers["time_to_target"].tolist() == pytest.approx(firsts["virtual_seconds"].mean().tolist())
+    pairs = results.numbers["communications_to_target"]
+    assert pairs.tolist() == [pytest.approx(gossip / 2, rel=0.3), pytest.approx(allreduce * 3 / 4)]
+    parameters = sum(map(torch.numel, models.build("mlp", classes=10, channels=1, size=8).parameters()))
+    assert results.numbers["bytes_to_target"].tolist() == pytest.approx(pairs * 2 * 4 * parameters / 1e6)
+
+
+def test_a_run_that_misses_the_target_is_not_dropped(trained):
+    best = trained().frames.select(method="acid").rows("test_accuracy").groupby("run")["value"].max()
+    results = trained(measures=["epochs_to_target"], target={"test_accuracy": float(best.max())})
+    row = results.numbers.filter(like="epochs_to_target").rename(columns=lambda name: name.partition(" ")[2]).iloc[0]
+    assert math.isnan(row[""])
+    assert row["missed"] == (best < best.max()).sum() > 0
+    assert 2 * row["missed"] / 3 < row["more_than"] <= 2
+    assert results.tabulate()["blocks"][""][0][1].startswith(">")
+    never = trained(measures=["epochs_to_target"], target={"train_loss": 1e-9})
+    assert [row[1:] for row in never.tabulate()["blocks"][""]] == [["not reached", "–"]] * 2
+
+
+def test_the_rates_are_those_that_applied(trained):
+    results = trained()
+    assert results.numbers["last_rate"].tolist() == pytest.approx([0.1 * 4 * 8 / 256 / 100] * 2)
+    assert results.frames.runs["learning_rate"].dropna().tolist() == pytest.approx([0.000125] * 3)
+    assert "0.000125" in write_captions(results)["table"]
+
+
+def test_every_recorded_metric_is_a_measure_and_can_be_drawn(trained):
+    metrics = sorted({*trained().frames.history["metric"]})
+    results = trained(measures=metrics, curves={"train_loss": ["time", "bytes"], "test_loss": "gradients"})
+    runs = results.frames.runs
+    assert results.numbers["test_loss"].tolist() == pytest.approx(runs.groupby("method")["test_loss"].mean().tolist())
+    write_results(results, Path("mine"))
+    assert pd.read_csv("mine/curves.csv")[["time", "bytes", "gradients"]].count().tolist() == [16] * 3
+    compile_page("mine")
+
+
+def test_ten_columns_keep_their_size():
+    file = GOSSIP | {"settings": {}, "vary": {"workers": [*range(4, 14)]}}
+    write_results(invent_results(set_up(file).plan.study, lambda run: run.workers / 20), Path("mine"))
+    rows = [line.count("&") for line in Path("mine/table.tex").read_text().splitlines() if line.startswith("{}")]
+    assert rows == [5] * 10
+    assert "65.0" in (compile_page("mine") or "65.0")
+
+
+@pytest.mark.slow
+def test_a_study_that_is_not_paused_does_not_end_well_without_its_runs():
+    Path("ends.py").write_text(
+        "import os\nfrom unlocked.gossip import rules\n\n"
+        "@rules.register('ends')\nclass Ends(rules.Rule):\n    def send(self):\n        return self.x\n"
+    )
+    changes = {"tune": {}, "seeds": [0], "plugins": ["ends.py"], "methods": {"ours": {"method": "ends"}}}
+    Path("mine.yaml").write_text(yaml.safe_dump(GOSSIP | changes))
+    call("mine.yaml", "--config", "wandb=disabled")
+    Path("ends.py").write_text(Path("ends.py").read_text().replace("return self.x", "os._exit(0)"))
+    done = flow.finish([sys.executable, "-m", "unlocked", "study", "mine.yaml", "--cores", "1"], Path.cwd())
+    assert done.returncode
+    assert "Traceback" not in done.stderr
+
+
 def test_odd_names_and_lost_runs_are_shown_as_they_are():
     def measure(run):
         if run.method == "allreduce":
@@ -271,6 +408,7 @@ def test_a_guess_on_own_images():
     study["methods"] = {"local": {}, "ours": {"guess": "sparse"}}
     study["settings"] = {"data": {"name": "folder:pets", "size": 8}, "optim.batch_size": 16, "evaluation.points": 1}
     study["settings"] |= {"optim.epochs": 1, "measure.batches": 0}
+    study["measures"] = ["test_accuracy", "step_seconds", "peak_memory"]
     Path("paper/mine.yaml").write_text(yaml.safe_dump(study | {"tune": {"optim.lr": [0.001, 0.05]}, "seeds": [0]}))
     call("paper/mine.yaml", "--config", "wandb=disabled")
     runs = load_runs()
@@ -278,6 +416,8 @@ def test_a_guess_on_own_images():
     table = pd.read_csv("paper/mine/table.csv")
     assert len(runs) == 6
     assert table["test_accuracy"].tolist() == pytest.approx(100 * counted["test_accuracy"][["local", "sparse"]])
+    assert (table["step_seconds"] > 0).all()
+    assert table["peak_memory"].tolist() == counted["memory_mb"][["local", "sparse"]].tolist()
     compile_page("paper/mine")
 
 

@@ -325,7 +325,7 @@ def list_table_of_runs():
     """Return the table of runs if the call leaves finished runs of the papers' methods to pack."""
     has_records = bool(get_choice().runs or SETUP.catalogue.recorded)
     is_apart = SETUP.figures == RESULTS / OWN  # a table there would hide runs that are shipped later
-    if not has_records or is_apart or SETUP.pauses or PLAN.only_shipped or "compare" in PLAN.runtime:
+    if not has_records or is_apart or SETUP.pauses or PLAN.only_shipped:
         return []
     return [str(SETUP.figures / SCALE / "runs.csv")]
 

@@ -78,10 +78,7 @@ def show_results():
     for item in drawn:
         if listing := list_marks(item).get("due"):
             print(Path(listing).read_text(encoding="utf-8"), end="")
-        if item.additions and item.config.kind == "table":
-            lines = Path(SETUP.list_files(item)["md"]).read_text(encoding="utf-8").splitlines()
-            print(*(line for line in lines if line.startswith(("|", "‡"))), sep="\n")
-    if any(item.cells and not item.additions for item in drawn) and not SETUP.settings.cells:
+    if any(item.cells for item in drawn) and not SETUP.settings.cells:
         catalogue = Catalogue(PLAN, RESULTS, SETUP.figures)
         filled = [any(map(catalogue.has_result, one.cell.possible)) for one in select_cells(PLAN, "")]
         say(f"{sum(filled)} of {len(filled)} cells with a published accuracy have a result at this scale")

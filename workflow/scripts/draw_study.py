@@ -7,9 +7,10 @@ from pathlib import Path
 
 from unlocked import cli
 from unlocked._utils.console import say
-from unlocked.errors import format_with_type
+from unlocked.errors import DataError, format_with_type
 from unlocked.report.sources import Sources
-from unlocked.report.study import Results, write_results
+from unlocked.report.study import Results
+from unlocked.report.study_pages import write_results
 from unlocked.store import record
 from unlocked.tracking import logger
 from unlocked.tracking.study import upload_report, write_report
@@ -24,6 +25,8 @@ def read_results():
 
 def draw(_):
     setup, results = read_results()
+    if (missing := results.list_missing()) and not setup.pauses:
+        raise DataError(f"the study is unfinished: {missing[0]} ended without a record, or its code changed meanwhile")
     write_results(results, setup.figures)
     print(f"\n{results.format_table()}\n\nunlocked: the table, the figures and page.tex are in {setup.figures}")
     if setup.settings.wandb_upload or logger.choose_mode(results.study.start.runtime) != "disabled":

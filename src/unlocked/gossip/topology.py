@@ -42,7 +42,7 @@ def graph(
 
     Args:
         title: The graph's name in tables and figures; by default the function's.
-        colour: Its colour in figures to which `compare` adds it, as #RRGGBB.
+        colour: Its colour in the figures of a study, as #RRGGBB.
         least: The smallest number of workers.
         lacks: Returns what is wrong with a number of workers, e.g. "must be even", or an empty string.
 

@@ -110,7 +110,7 @@ def tabulate_cells(
         *notes,
         *_describe_sources(context, numbers),
     )
-    return Table.of_texts(texts.reset_index(), numeric=numeric, notes=notes, numbers=numbers, layout=(place, ours))
+    return Table.of_texts(texts.reset_index(), numeric=numeric, notes=notes, numbers=numbers)
 
 
 def _describe_sources(context: Context, numbers: pd.DataFrame) -> list[str]:

@@ -1,6 +1,5 @@
 """Tables of formatted numbers. Cells are formatted once, so that Markdown, LaTeX and HTML show the same text."""
 
-import html
 import itertools
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -13,7 +12,7 @@ import pandas as pd
 NONE = "–"
 OURS = ", ours"  # ends of the headers of columns that stand side by side
 PUBLISHED = ", published"
-ADDED = "‡"  # starts the name of a row that a user has added, which is plain text
+
 COLUMNS = 7  # a table with more columns than this is transposed if it has fewer rows
 Row = Mapping[str, Any]  # a row of a data frame
 Format = Callable[[Row], str]  # returns the text of a cell, e.g. `"{n} of {m}".format_map`
@@ -55,9 +54,6 @@ def mean_deviation(key: str, spec: str = ".1f", scale: float = 100.0, spread: st
 
 def _escape_cell(text: str) -> str:
     """Return the text of a cell for Markdown."""
-    if text.startswith(ADDED):
-        text = re.sub(r"[\\`*_\[\]]", r"\\\g<0>", html.escape(text, quote=False))
-        text = text.replace("$", "&#36;").replace("~", "&#126;")
     return text.replace("|", r"\|")
 
 
@@ -70,7 +66,6 @@ class Table:
     numeric: tuple[bool, ...]  # for each column, whether it is aligned to the right
     notes: tuple[str, ...] = ()
     numbers: pd.DataFrame = field(default_factory=pd.DataFrame, compare=False)
-    layout: Any = field(default=None, compare=False, repr=False)  # place and format of a cell, from `tabulate_cells`
 
     @staticmethod
     def of_texts(texts: pd.DataFrame, **more: Any) -> Table:
@@ -128,7 +123,7 @@ class Table:
 
     def to_json(self) -> dict[str, Any]:
         """Return the table as plain values, without `numbers`, which are in the CSV file."""
-        return {key: value for key, value in vars(self).items() if key not in ("numbers", "layout")}
+        return {key: value for key, value in vars(self).items() if key != "numbers"}
 
     @staticmethod
     def from_json(values: Mapping[str, Any]) -> Table:

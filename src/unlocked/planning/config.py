@@ -57,29 +57,21 @@ class OwnMethods(Settings):
     """Runtime settings of a whole call, which no run stores."""
 
     plugins: str = setting("", "your files or modules that register methods, e.g. mine.py,other.py")
-    compare: str = setting("", "adds methods to a table or figure: 'acid_table_4 method=acid with method=mine'")
 
 
 def read_runtime(words: Iterable[str]) -> dict[str, Any]:
-    """Parse runtime settings. Those of `OwnMethods` stay text, and add up if they are repeated."""
-    texts: dict[str, list[str]] = {}
-    others = []
-    for word in words:
-        key, _, text = word.partition("=")
-        if key in list_dotted_names(OwnMethods):
-            texts.setdefault(key, []).append(text)
-        else:
-            others.append(word)
-    return join_own_methods(from_dotlist(others) | texts)
+    """Parse runtime settings. Plugins stay text, and add up if they are repeated."""
+    words = [*words]
+    plugins = [word.removeprefix("plugins=") for word in words if word.startswith("plugins=")]
+    return join_plugins(from_dotlist(word for word in words if not word.startswith("plugins=")) | {"plugins": plugins})
 
 
-def join_own_methods(runtime: Mapping[str, Any]) -> dict[str, Any]:
-    """Return runtime settings in which those of `OwnMethods` are single texts, and left out if they are empty."""
+def join_plugins(runtime: Mapping[str, Any]) -> dict[str, Any]:
+    """Return runtime settings whose `plugins` are a single text, and left out if there are none."""
     joined = dict(runtime)
-    for key, separator in (("plugins", ","), ("compare", ";")):
-        value = joined.pop(key, None) or ""
-        if text := separator.join(map(str, value)) if isinstance(value, (list, tuple)) else str(value):
-            joined[key] = text
+    value = joined.pop("plugins", None) or ""
+    if text := ",".join(map(str, value)) if isinstance(value, (list, tuple)) else str(value):
+        joined["plugins"] = text
     return joined
 
 

@@ -13,17 +13,6 @@ from unlocked.planning.sheet import Scale
 
 
 @dataclass(frozen=True)
-class Addition:
-    """A method that is not the paper's, in one table or figure."""
-
-    changes: str  # as settings, e.g. `guess=mine`
-    label: str
-    colour: str  # empty if it has none
-    places: tuple[int, ...]  # of the cells and curves that it is compared with, in the item's `experiments`
-    runs: Mapping[str, str]  # its runs, by those of these cells and curves
-
-
-@dataclass(frozen=True)
 class Item:
     """A table or figure and the runs from which it is made."""
 
@@ -34,15 +23,8 @@ class Item:
     cells: tuple[TableCell, ...] = ()  # the published cells that it shows, each with our runs
     left_out: int = 0  # how many of its `experiments` the scale does not run
     curves: tuple[TableCell, ...] = ()  # these experiments, as cells without a published value
-    additions: tuple[Addition, ...] = ()  # by the setting `compare`; their runs are among `runs`
     optional: tuple[str, ...] = ()  # runs beside those of its experiments that it shows if they are there
     on_request: bool = False  # whether it is built only if it is named as a target
-
-    def without_additions(self) -> Item:
-        """Return the item as it is without the setting `compare`."""
-        added = {name for addition in self.additions for name in addition.runs.values()}
-        added -= {name for cell in self.experiments for name in cell.runs}
-        return replace(self, additions=(), runs=tuple(name for name in self.runs if name not in added))
 
     @property
     def experiments(self) -> tuple[TableCell, ...]:
@@ -90,11 +72,11 @@ class Item:
 
 
 class Planned(Protocol):
-    """The attributes of a `Plan` that selections, comparisons and studies use."""
+    """The attributes of a `Plan` that selections and studies use."""
 
     scale: Scale
     overrides: tuple[str, ...]
     items: dict[str, Item]
     possible_runs: dict[str, Run]
 
-    def find_shared_settings(self, paper: str) -> dict[str, Any]: ...
+    def change_run(self, run: Run, changes: Mapping[str, Any]) -> Run: ...

@@ -19,7 +19,6 @@ from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import captions, config, migrations, published
-from unlocked.planning.additions import plan_additions
 from unlocked.planning.config import CONFIGS, list_runtime_names, read_yaml
 from unlocked.planning.item import Item as Item
 from unlocked.planning.schema import ClaimConfig, ItemConfig, Pair, Part, expand_grid
@@ -27,7 +26,7 @@ from unlocked.planning.sheet import Row, load_scale
 from unlocked.planning.study import Study, plan_study, read_study
 from unlocked.planning.words import parse_words
 from unlocked.plugins import load_plugins
-from unlocked.settings import build, list_dotted_names, prefixing_errors
+from unlocked.settings import build, flatten, list_dotted_names, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 SCALED = ("data.name", "model.width")  # settings in which a run may differ from its published cell
@@ -76,7 +75,7 @@ class Plan:
         study: Path | None = None,
     ) -> None:
         self.overrides = tuple(overrides)
-        self.runtime = config.join_own_methods(runtime or {})
+        self.runtime = config.join_plugins(runtime or {})
         load_plugins(self.runtime.get("plugins", ""))
         for name in self.runtime:
             choose("runtime", name, sorted(list_runtime_names(*PAPERS) | list_dotted_names(config.OwnMethods)))
@@ -104,7 +103,6 @@ class Plan:
             self.items = {}
             self.runs = self.possible_runs = self.study.runs
             return
-        self._add_comparisons([*self._entries])
         self.runs = self._collect_runs()
 
     def _sort_rows(self) -> dict[str, list[tuple[Row, Mapping[str, Any]]]]:
@@ -126,7 +124,7 @@ class Plan:
         """Return the settings that the call gives to all runs of a paper."""
         return {**self.scale.columns[paper], **self._select_runtime(paper), "scale": self.scale.name}
 
-    def find_shared_settings(self, paper: str) -> dict[str, Any]:
+    def _find_shared_settings(self, paper: str) -> dict[str, Any]:
         """Return the settings in which all rows of the paper's tables agree, as far as their kinds have them."""
         base = config.read_training(paper)
         rows = [row.settings for row in self.scale.rows if any(f"{paper}_table" in name for name, _ in row.cells)]
@@ -136,6 +134,20 @@ class Plan:
             if all(key in row and row[key] == value for row, own in zip(rows, names, strict=True) if key in own):
                 agreed[key] = value
         return base | agreed | self._list_shared(paper)
+
+    @functools.cached_property
+    def _shared_settings(self) -> dict[str, dict[str, Any]]:
+        return {paper: self._find_shared_settings(paper) for paper in PAPERS}
+
+    def change_run(self, run: Run, changes: Mapping[str, Any]) -> Run:
+        """Return a run with some changes. Settings that only its new kind has are those of the sheet."""
+        kept = flatten(run.settings())
+        if "space" in changes:  # the run has derived this from its own space
+            kept.pop("averaged", None)
+        settings = self._shared_settings[run.paper] | kept
+        kind = PAPERS[run.paper].kind_of(settings | dict(changes))
+        settings = {key: value for key, value in settings.items() if key in list_dotted_names(kind)}
+        return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()
 
     def _add_runs(self, row: Row) -> dict[int, str]:
         """Add the runs of a row, and return their ids by seed."""
@@ -242,12 +254,6 @@ class Plan:
         is_papers = captions.trains_as_the_paper(self.scale, claim.paper)
         return Claim(key, claim, parts, pairs, self.scale.texts.judges_claims, is_papers)
 
-    def _add_comparisons(self, item_names: list[str]) -> None:
-        for name, addition in [*plan_additions(self, self.runtime.get("compare", ""), item_names)]:
-            item = self.items[name]
-            runs = tuple(dict.fromkeys([*item.runs, *addition.runs.values()]))
-            self.items[name] = replace(item, runs=runs, additions=(*item.additions, addition))
-
     def _collect_runs(self) -> dict[str, Run]:
         needed = {name for item in self.items.values() for name in item.runs}
         return {name: run for name, run in self.possible_runs.items() if name in needed}
@@ -307,7 +313,7 @@ class Plan:
 
     def caption(self, item: Item) -> str:
         """Return the caption of an item. It begins with the data and the networks of its runs."""
-        runs = [self.possible_runs[name] for name in item.without_additions().runs]
+        runs = [self.possible_runs[name] for name in item.runs]
         entry = item.config
         if entry.paper_setting:
             first = captions.compare_settings(item.paper, entry.paper_setting.strip(), runs, self.scale)
@@ -366,7 +372,7 @@ def get_plan(
     study: Path | None = None,
 ) -> Plan:
     """Return the preloaded plan if it has these settings (it may hold more than `only`), else a new `Plan`."""
-    load_plugins(config.join_own_methods(runtime).get("plugins", ""))
+    load_plugins(config.join_plugins(runtime).get("plugins", ""))
     wanted = scale, tuple(overrides), dict(runtime)
     for plan in PRELOADED:
         if (plan.scale.source, plan.overrides, plan.runtime) == wanted and (plan.study and plan.study.path) == study:

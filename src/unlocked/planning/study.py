@@ -13,14 +13,25 @@ from statistics import fmean
 from typing import Any
 
 from unlocked.errors import SettingError, choose
+from unlocked.items.cell import TableCell
 from unlocked.papers.run import Run
-from unlocked.planning.additions import change_run, refuse_unpaired
+from unlocked.planning.captions import trains_as_the_paper
 from unlocked.planning.item import Planned
-from unlocked.planning.schema import expand_grid
+from unlocked.planning.schema import as_list, expand_grid
 from unlocked.planning.selection import Selected, select_cells
+from unlocked.planning.study_measures import check_measures
 from unlocked.planning.words import parse_words
 from unlocked.planning.yaml_reader import read_yaml
 from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, list_dotted_names, prefixing_errors, setting
+
+MOST_RUNS = 10_000  # that a study may plan: every point of a grid has all tuning seeds and all seeds
+OWN_GRID = "tune."  # starts the entries of a method that are grids
+UNIMPORTANT = (
+    "seed",
+    "optim.lr",
+    "measure.",
+    "evaluation.",
+)  # settings in which a row may differ from a published cell
 
 
 @dataclass(frozen=True)
@@ -35,6 +46,10 @@ class StudyFile(Settings):
     settings: dict[str, Any] = setting(None, "settings that all methods change", empty=dict)
     vary: dict[str, Any] = setting(None, "one setting, with a value for each column of the table", empty=dict)
     tune: dict[str, Any] = setting(None, "settings with the values that every method tries", empty=dict)
+    measures: tuple[str, ...] = setting(("test_accuracy",), "what the table shows", nonempty=True)
+    target: dict[str, Any] = setting(None, "the metric and value of the measures that end in _to_target", empty=dict)
+    curves: dict[str, Any] = setting(None, "metrics, each with what it is drawn against", empty=dict)
+    published: bool = setting(False, "whether the table shows published accuracies beside its rows")
     seeds: tuple[int, ...] = setting((), "seeds of the compared runs; empty: the scale's", least=0, most=2**63 - 1)
     tuning_seeds: tuple[int, ...] = setting((100,), "seeds of the tuning", least=0, most=2**63 - 1, nonempty=True)
     validation: float = setting(0.2, "share of the training images that the tuning holds out", above=0, below=1)
@@ -52,10 +67,41 @@ class StudyFile(Settings):
         if self.baseline is not None:
             choose("baseline", self.baseline, self.methods)
         self.refuse_unless(len(flatten(self.vary)) <= 1, "vary", "must be one setting, e.g. {workers: [4, 16]}")
-        for name in ("seeds", "tuning_seeds"):
+        for name in ("seeds", "tuning_seeds", "measures"):
             self.refuse_unless(len({*self[name]}) == len(self[name]), name, "must differ from each other")
         for name in ("tuning_seeds", "validation"):
-            self.refuse_idle(name, bool(self.tune), "a grid in `tune`")
+            self.refuse_idle(name, self.is_tuned, "a grid in `tune`")
+
+    @property
+    def is_tuned(self) -> bool:
+        return bool(self.tune) or any(map(self.get_own_grid, self.methods))
+
+    def get_changes(self, method: str) -> dict[str, Any]:
+        return _split_method(self.methods[method])[0]
+
+    def get_own_grid(self, method: str) -> dict[str, list[Any]]:
+        return _read_grid(f"methods.{method}.tune", _split_method(self.methods[method])[1])
+
+    def get_grid(self, method: str) -> dict[str, list[Any]]:
+        """Return what a method tunes. Its own values of a setting take the place of the shared ones."""
+        return self.tune | self.get_own_grid(method)
+
+    @property
+    def tuned_settings(self) -> list[str]:
+        return [*{key: None for method in self.methods for key in self.get_grid(method)}]
+
+    def is_at_edge(self, method: str, key: str, value: Any) -> bool:
+        """Return whether a value is the smallest or the largest of several tried numbers. Nothing lies below 0."""
+        grid = self.get_grid(method)[key]
+        is_ordered = len(grid) > 1 and all(type(tried) in (int, float) for tried in grid)
+        return is_ordered and value != 0 and value in (min(grid), max(grid))
+
+
+def _split_method(entries: Mapping[str, Any] | None) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return a method's changes and its own grid, by dotted name."""
+    flat = flatten(entries or {})
+    grid = {key.removeprefix(OWN_GRID): value for key, value in flat.items() if key.startswith(OWN_GRID)}
+    return {key: value for key, value in flat.items() if not key.startswith(OWN_GRID)}, grid
 
 
 @dataclass(frozen=True)
@@ -78,6 +124,7 @@ class Arm:
     method: str
     column: Any  # the value of the varied setting
     candidates: tuple[Candidate, ...]
+    published: TableCell | None = None
 
     def is_tuned(self, accuracies: Mapping[str, float]) -> bool:
         return all(name in accuracies for candidate in self.candidates for name in candidate.trials)
@@ -119,12 +166,6 @@ class Study:
     def columns(self) -> list[Any]:
         return list(self.file.vary.get(self.varied, [None]))
 
-    def is_at_edge(self, key: str, value: Any) -> bool:
-        """Return whether a value is the smallest or the largest of several tried numbers. Nothing lies below 0."""
-        grid = self.file.tune[key]
-        is_ordered = len(grid) > 1 and all(type(tried) in (int, float) for tried in grid)
-        return is_ordered and value != 0 and value in (min(grid), max(grid))
-
 
 def read_study(path: Path) -> StudyFile:
     """Read a study's file. Raises `SettingError` for a mistake that can be seen without a plan."""
@@ -133,12 +174,12 @@ def read_study(path: Path) -> StudyFile:
         file = build(StudyFile, values)
         file = replace(
             file,
-            methods={name: flatten(changes or {}) for name, changes in file.methods.items()},
             baseline=file.baseline or next(iter(file.methods)),
             plugins=tuple(str(path.parent / name) if name.endswith(".py") else name for name in file.plugins),
             settings=flatten(file.settings),
             vary=_read_grid("vary", file.vary),
             tune=_read_grid("tune", file.tune),
+            curves=_read_grid("curves", {metric: as_list(axes) for metric, axes in file.curves.items()}),
         )
         _refuse_clashes(file)
     return file
@@ -158,59 +199,100 @@ def _read_grid(entry: str, grid: Mapping[str, Any]) -> dict[str, list[Any]]:
 
 def _refuse_clashes(file: StudyFile) -> None:
     """Raise `SettingError` for a setting that the study makes itself, or that it would overwrite."""
-    entries = {"tune": file.tune, "vary": file.vary, "settings": file.settings}
-    entries |= {f"methods.{name}": changes for name, changes in file.methods.items()}
-    for entry, changes in entries.items():
-        with prefixing_errors(entry):
-            refuse_unpaired(changes)
-            for grid in ("tune", "vary"):
-                if grid != entry and (key := min(changes.keys() & file[grid].keys(), default=None)):
-                    raise SettingError(key, changes[key], f"is also in `{grid}`, which holds for all methods: keep one")
+    entries = [
+        ("tune", file.tune, {}),
+        ("vary", file.vary, file.tune),
+        ("settings", file.settings, file.tune | file.vary),
+    ]
+    for name in file.methods:
+        grid = file.get_grid(name)
+        entries += [
+            (f"methods.{name}", file.get_changes(name), grid | file.vary),
+            (f"methods.{name}.tune", grid, file.vary),
+        ]
+    for entry, changes, grids in entries:
+        for key, value in changes.items():
+            if key.partition(".")[0] in ("seed", "scale", "study", "runtime") or key == "data.validation":
+                raise SettingError(f"{entry}.{key}", value, "cannot be set here: it is the same for the whole study")
+            if key in grids:
+                raise SettingError(f"{entry}.{key}", value, "is also in `tune` or `vary`: keep one")
+
+
+def _complete_seeds(plan: Planned, file: StudyFile) -> StudyFile:
+    if not file.seeds or any(text.startswith("seeds=") for text in plan.overrides):
+        file = replace(file, seeds=plan.scale.seeds)
+    if file.is_tuned and {*file.seeds} & {*file.tuning_seeds}:
+        raise SettingError("tuning_seeds", list(file.tuning_seeds), "must have none of the `seeds` that count")
+    return file
+
+
+def _refuse_size(file: StudyFile) -> None:
+    points = sum(math.prod(map(len, (file.vary | file.get_grid(name)).values())) for name in file.methods)
+    runs = points * (len(file.seeds) + file.is_tuned * len(file.tuning_seeds))
+    if runs > MOST_RUNS:
+        right = f"with all methods, columns and seeds, are {runs:,} possible runs: at most {MOST_RUNS:,} are planned"
+        raise SettingError("tune" if file.is_tuned else "seeds", file.tuned_settings or len(file.seeds), right)
 
 
 def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
     """Return a study with its runs. The plan must hold the item of `like`."""
     runs: dict[str, Run] = {}
 
-    def add_runs(run: Run, seeds: Sequence[int], changes: Mapping[str, Any]) -> tuple[str, ...]:
-        added = [change_run(plan, run, {**changes, "seed": seed}) for seed in seeds]
-        added[0].check()  # against the images that are there
+    def add_runs(run: Run, seeds: Sequence[int]) -> tuple[str, ...]:
+        run.check()  # against the images that are there
+        added = [*map(run.with_seed, seeds)]
         runs.update({run.id: run for run in added})
         return tuple(run.id for run in added)
 
-    def plan_candidate(method: Run, given: Mapping[str, Any], values: Mapping[str, Any]) -> Candidate:
-        with prefixing_errors("tune"):
-            run = _keep_given(plan, change_run(plan, method, values), {**given, **values})
-        trials = add_runs(run, file.tuning_seeds, {"data.validation": file.validation}) if values else ()
-        return Candidate(values, trials, add_runs(run, file.seeds, {}))
+    def plan_candidate(name: str, method: Run, given: Mapping[str, Any], values: Mapping[str, Any]) -> Candidate:
+        with prefixing_errors(f"methods.{name}.tune" if file.get_own_grid(name) else "tune"):
+            run = _keep_given(plan, plan.change_run(method, values), {**given, **values})
+        held_out = {"data.validation": file.validation}
+        trials = add_runs(plan.change_run(run, held_out), file.tuning_seeds) if values else ()
+        return Candidate(values, trials, add_runs(run, file.seeds))
 
     with prefixing_errors("study"):
-        if not file.seeds or any(text.startswith("seeds=") for text in plan.overrides):
-            file = replace(file, seeds=plan.scale.seeds)
-        if file.tune and {*file.seeds} & {*file.tuning_seeds}:
-            raise SettingError("tuning_seeds", list(file.tuning_seeds), "must have none of the `seeds` that count")
+        file = _complete_seeds(plan, file)
+        _refuse_size(file)
         like = _select_cell(plan, file.like)
         with prefixing_errors("settings"):
-            start = change_run(plan, plan.possible_runs[like.runs[0]], file.settings)
+            start = plan.change_run(plan.possible_runs[like.runs[0]], file.settings)
         if share := start.get("data.validation"):
             right = "would test on the images that the study tunes on: leave it out, and give the share as `validation`"
             raise SettingError("data.validation", share, right)
         arms = []
         for column in expand_grid(file.vary):
             with prefixing_errors("vary"):
-                varied = change_run(plan, start, column)
+                varied = plan.change_run(start, column)
             shared = {**file.settings, **column}
-            for name, method in _plan_methods(plan, varied, shared, file.methods).items():
-                given = shared | file.methods[name]
-                candidates = tuple(plan_candidate(method, given, values) for values in expand_grid(file.tune))
-                arms.append(Arm(name, next(iter(column.values()), None), candidates))
+            for name, method in _plan_methods(plan, varied, shared, file).items():
+                given = shared | file.get_changes(name)
+                points = expand_grid(file.get_grid(name))
+                candidates = tuple(plan_candidate(name, method, given, values) for values in points)
+                cell = _find_published(plan, like, method) if file.published else None
+                arms.append(Arm(name, next(iter(column.values()), None), candidates, cell))
+        if file.published and not any(arm.published for arm in arms):
+            right = f"needs `scale: paper`, and a method with all settings of a cell of {like.item.name}"
+            raise SettingError("published", True, right)
         _refuse_idle_settings(file, arms, runs)
+        check_measures(file.measures, file.target, file.curves, runs.values())
     return Study(path, file, like, start, tuple(arms), runs)
+
+
+def _find_published(plan: Planned, like: Selected, run: Run) -> TableCell | None:
+    """Return the accuracy in the table of `like` whose experiment a run is, before any tuning."""
+
+    def describe(run: Run) -> dict[str, Any]:
+        return {key: value for key, value in flatten(run.identity()).items() if not key.startswith(UNIMPORTANT)}
+
+    cells = like.item.cells if trains_as_the_paper(plan.scale, run.paper) else ()
+    accuracies = (cell for cell in cells if cell.metric == "accuracy" and cell.possible)
+    return next((cell for cell in accuracies if describe(plan.possible_runs[cell.possible[0]]) == describe(run)), None)
 
 
 def _keep_given(plan: Planned, run: Run, given: Mapping[str, Any]) -> Run:
     """Return a run with all `given` settings that its kind has. A later change may have derived them anew."""
-    return change_run(plan, run, {key: value for key, value in given.items() if key in list_dotted_names(type(run))})
+    return plan.change_run(run, {key: value for key, value in given.items() if key in list_dotted_names(type(run))})
 
 
 def _refuse_idle_settings(file: StudyFile, arms: Sequence[Arm], runs: Mapping[str, Run]) -> None:
@@ -221,7 +303,7 @@ def _refuse_idle_settings(file: StudyFile, arms: Sequence[Arm], runs: Mapping[st
             names = (
                 name for name, kind in kinds.items() if key in list_dotted_names(kind) or key.startswith("options.")
             )
-            if all(key in file.methods[name] for name in names):
+            if all(key in file.get_changes(name) | file.get_grid(name) for name in names):
                 raise SettingError(f"{entry}.{key}", value, "has no effect: every method lacks it, or sets it itself")
 
 
@@ -237,13 +319,15 @@ def _select_cell(plan: Planned, text: str) -> Selected:
     return first
 
 
-def _plan_methods(plan: Planned, start: Run, shared: Mapping[str, Any], methods: Mapping[str, Any]) -> dict[str, Run]:
+def _plan_methods(plan: Planned, start: Run, shared: Mapping[str, Any], file: StudyFile) -> dict[str, Run]:
     """Return a run of each method by its name."""
     runs: dict[str, Run] = {}
-    for name, changes in methods.items():
+    for name in file.methods:
+        changes = file.get_changes(name)
         with prefixing_errors(f"methods.{name}"):
-            run = _keep_given(plan, change_run(plan, start, changes), {**shared, **changes})
-        if twin := next((other for other in runs if runs[other].id == run.id), None):
+            run = _keep_given(plan, plan.change_run(start, changes), {**shared, **changes})
+        alike = (other for other in runs if file.get_grid(other) == file.get_grid(name))
+        if twin := next((other for other in alike if runs[other].id == run.id), None):
             raise SettingError(f"methods.{name}", changes, f"gives the runs of {twin!r}: change another setting")
         runs[name] = run
     return runs

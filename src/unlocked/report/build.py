@@ -17,7 +17,6 @@ from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
 from unlocked.planning.plan import Item, Plan
-from unlocked.report.additions import add_methods
 from unlocked.report.pending import MissingRuns, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.store.catalogue import can_draw
@@ -26,13 +25,12 @@ from unlocked.store.catalogue import can_draw
 def gather_context(item: Item, sources: Sources) -> Context:
     """Return the context for an item's function, from all that is known of its runs."""
     plan = sources.plan
-    item = item.without_additions()
     wanted = [name for name in item.possible_runs if name in plan.runs]
     has_final_values = bool(item.cells) and not item.curves and all(cell.metric == "accuracy" for cell in item.cells)
     frames, others = sources.gather(wanted, not has_final_values, item.config.over_time)
     unfinished = {name: text for name, text in sources.catalogue.unfinished.items() if name in wanted}
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
-    is_misplaced = bool(item.cells and wanted) and not sources.results.exists() and "compare" not in plan.runtime
+    is_misplaced = bool(item.cells and wanted) and not sources.results.exists()
     if (is_misplaced and frames.runs.empty and not unfinished) or not can_draw(
         item, {*frames.runs.index, *others.index}
     ):
@@ -83,8 +81,7 @@ def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
 
 def write_item(item: Item, sources: Sources, figures: Path) -> list[Path]:
     context = gather_context(item, sources)
-    drawn, context = add_methods(draw_item(item, context), item, context, sources)
-    return output.save(drawn, item.stem(figures, sources.plan.scale.name), context)
+    return output.save(draw_item(item, context), item.stem(figures, sources.plan.scale.name), context)
 
 
 def draw_item(item: Item, context: Context) -> output.Figure | Table:

@@ -132,7 +132,7 @@ def list_scales(sources: Sources) -> list[Sources]:
     A scale with changed settings comes last, because nothing is known about how near it is.
     """
     plan = sources.plan
-    runtime = {key: value for key, value in plan.runtime.items() if key != "compare"}
+    runtime = plan.runtime
     shipped = paths.writable_path(FIGURES)  # commands must not write into an installed package
     scales = []
     for name in dict.fromkeys([*SHIPPED_SCALES, *list_scale_names(), plan.scale.name]):

@@ -16,7 +16,6 @@ from unlocked.items.cell import TableCell
 from unlocked.items.comparison import format_ours
 from unlocked.items.frames import Frames
 from unlocked.items.output import write_text
-from unlocked.items.table import ADDED
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import Item
 from unlocked.planning.selection import Selected
@@ -45,12 +44,6 @@ def _describe_version(item: Item, sources: Sources, built: dict[str, Any] | None
     }
 
 
-def _has_additions(built: Mapping[str, Any]) -> bool:
-    """Return whether a built item shows a user's methods. Their runs are planned only with the setting `compare`."""
-    notes = built["table"].notes if built["table"] else ()
-    return any(ADDED in text for text in (built["caption"], *notes))
-
-
 def _list_versions(name: str, scales: Sequence[Sources], asked_for: Sources) -> list[dict[str, Any]]:
     """Return an item's version at each scale with results, nearest to the paper first; else one unbuilt version."""
     versions: list[dict[str, Any]] = []
@@ -58,7 +51,7 @@ def _list_versions(name: str, scales: Sequence[Sources], asked_for: Sources) -> 
         item = sources.plan.items[name]
         built = sources.read_built(item)
         is_repeated = bool(versions) and not item.possible_runs  # what needs no runs is the same at every scale
-        if built and not is_repeated and (gallery.has_results(item, sources) or _has_additions(built)):
+        if built and not is_repeated and gallery.has_results(item, sources):
             versions.append(_describe_version(item, sources, built) | {"is_asked_for": sources is asked_for})
     return versions or [_describe_version(asked_for.plan.items[name], asked_for, None)]
 

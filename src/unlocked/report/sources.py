@@ -372,7 +372,8 @@ class Sources:
         words = [*(program or paths.PROGRAM).split(), target, "--config", f"scale={plan.scale.source}"]
         if plan.overrides:
             words.append(f"set={' '.join(plan.overrides)}")
-        words += [f"{key}={plan.runtime[key]}" for key in ("plugins", "compare") if key in plan.runtime]
+        if plugins := plan.runtime.get("plugins"):
+            words.append(f"plugins={plugins}")
         if (device := plan.runtime.get("device", "cpu")) != "cpu":
             words.append(f"device={device}")
         if self.has_packed(runs):

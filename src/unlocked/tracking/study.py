@@ -9,7 +9,7 @@ lazy import wandb
 from unlocked.errors import DataError
 from unlocked.items.output import write_text
 from unlocked.report.sources import Sources
-from unlocked.report.study import METRICS, Results
+from unlocked.report.study import Results
 from unlocked.tracking import logger, reports, sync
 
 
@@ -17,20 +17,22 @@ def define_report(results: Results, table: str, to: dict[str, str] = reports.NOW
     """Return the report. `table` is Markdown. Without a destination, this needs no server."""
     library = reports.import_reports_api()
     study = results.study
-    logged = [metric for metric in METRICS if metric in {*results.frames.history["metric"]}]
     blocks = [library.MarkdownBlock(text=table)]
     for column in study.columns:
         arms = [arm for arm in study.arms if arm.column == column]
-        panels = [reports.make_panel("over_epochs", metric, place, len(arms)) for place, metric in enumerate(logged)]
+        panels = [
+            reports.make_panel("over_epochs", metric, place, len(arms)) for place, metric in enumerate(results.curves)
+        ]
         runs = {arm.method: results.list_runs(arm) for arm in arms}
         blocks.append(library.H2(results.name_column(column) or "Curves"))
         if any(runs.values()):  # else the tuning is still under way
             blocks.append(_plot_runs(runs, ["Group"], panels, to))
-        if study.file.tune:
-            panel = reports.make_panel("over_epochs", "test_accuracy", 0, len(arms) * len(arms[0].candidates))
+        if study.file.is_tuned:
+            panel = reports.make_panel("over_epochs", "test_accuracy", 0, sum(len(arm.candidates) for arm in arms))
             panel.title = "tuning: accuracy on the held-out training images"
             trials = {arm.method: [name for one in arm.candidates for name in one.trials] for arm in arms}
-            blocks.append(_plot_runs(trials, [f"config.{key}" for key in study.file.tune], [panel], to))
+            keys = ("options" if key.startswith("options.") else key for key in study.file.tuned_settings)
+            blocks.append(_plot_runs(trials, [f"config.{key}" for key in dict.fromkeys(keys)], [panel], to))
     return library.Report(**to, title=f"Study {study.path.stem}", blocks=blocks, width="fixed")
 
 

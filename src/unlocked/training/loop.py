@@ -4,6 +4,8 @@ A paper's `Training` object provides the steps and the measurements. Everything 
 request, a pause, a kill, a loss that is nan or infinite) is handled here.
 """
 
+import time
+
 from unlocked._utils.console import say
 from unlocked.papers.base import Training
 from unlocked.planning.shipped_files import UNFINISHED
@@ -75,17 +77,20 @@ class _Loop:
 
     def _advance(self) -> bool:
         """Train until the next evaluation, or until the loss is not finite. Returns False if a pause comes first."""
+        started = time.perf_counter()
         for _ in self.training.advance(self.span, self.done):
             self.done += 1
             self.steps += 1
-            self.recorder.gradients = getattr(self.training, "gradients", self.steps)
+            is_broken = self.steps % STEPS_PER_CHECK == 0 and not self.training.healthy()
+            self.recorder.count_step(getattr(self.training, "gradients", self.steps), time.perf_counter() - started)
             if hasattr(self.training, "take_recent") and (recent := self.training.take_recent(self.steps)):
                 self.recorder.log_recent(recent)
-            if self.steps % STEPS_PER_CHECK == 0 and not self.training.healthy():
+            if is_broken:
                 break
             if self.pause.is_due(self.recorder.gradients, is_evaluated=False):
                 return False
             self.checkpoint.save_if_due(self.span, self.done)
+            started = time.perf_counter()
         return True
 
     def _evaluate(self, spans: int) -> None:

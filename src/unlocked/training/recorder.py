@@ -115,10 +115,25 @@ class Recorder:
         """Record that this process starts or resumes the run after this many gradients."""
         self.gradients = self._leg_start = gradients
         self._cpu_started = time.process_time()
+        self._timed_seconds = 0.0
+        self._timed_gradients = 0
         self._from_small = bool(self.saved and self.saved.get("small"))
         self._legs = self.saved["provenance"]["legs"] if self.saved else []
         for leg in self._legs[-1:]:  # a checkpoint of an earlier release knows only its last evaluation
             leg["steps"][1] = gradients
+
+    def count_step(self, gradients: int, seconds: float) -> None:
+        """Note a step that ends at so many gradients. The first of a leg is not timed: it compiles and allocates."""
+        if self.gradients > self._leg_start:
+            self._timed_seconds += seconds
+            self._timed_gradients += gradients - self.gradients
+        self.gradients = gradients
+
+    def _list_durations(self) -> dict[str, float]:
+        durations = (self.saved or {}).get("durations", {}) | {"wall_seconds": round(self.seconds, 3)}
+        if self._timed_gradients:
+            durations["gradient_seconds"] = self._timed_seconds / self._timed_gradients
+        return dict(durations)
 
     def _describe_leg(self) -> dict[str, Any]:
         return {
@@ -162,8 +177,9 @@ class Recorder:
             "status": status,
             "metrics": {} if status == UNFINISHED else final_metrics(self.rows),
             "counts": dict(counts),
-            "durations": {"wall_seconds": round(self.seconds, 3)},
+            "durations": self._list_durations(),
             "peak_memory_mb": peak_memory_mb(self.run.device),
+            **({"peak_gpu_memory_mb": peak} if (peak := peak_gpu_memory_mb(self.run.device)) else {}),
             "provenance": {
                 **provenance.describe_process(),
                 "threads": self.run.runtime.threads,
@@ -213,6 +229,8 @@ def reset_peak_memory(device: str) -> None:
 def peak_memory_mb(device: str) -> float:
     """Return the peak resident memory of this process in MiB, plus the peak allocation on the GPU if one is used."""
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / (2**20 if sys.platform == "darwin" else 2**10)
-    if device.startswith("cuda"):
-        peak += torch.cuda.max_memory_allocated(device) / 2**20
-    return round(peak, 1)
+    return round(peak + peak_gpu_memory_mb(device), 1)
+
+
+def peak_gpu_memory_mb(device: str) -> float:
+    return round(torch.cuda.max_memory_allocated(device) / 2**20, 1) if device.startswith("cuda") else 0.0

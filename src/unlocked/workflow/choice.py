@@ -67,13 +67,12 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
     if plan.study:
         return _choose_for_study(setup, plan.study, at_once)
     scope = list({item.name: item for target in targets or ["all"] for item in list_items(plan, target)}.values())
-    selected = _select(setup, scope) if settings.cells else []
+    cells = _select(setup, scope) if settings.cells else []
     if "check" in targets:
-        refuse_unplotted(plan, selected)
-    cells = [*selected, *_select_compared(setup, scope)]
+        refuse_unplotted(plan, cells)
     wanted = _list_wanted(setup, scope, cells)
     waiting = _sort_runs(setup, _drop_done(setup, scope, wanted))
-    notes = note_unmatched(settings.cells, selected) + _note_results(setup, wanted, waiting)
+    notes = note_unmatched(settings.cells, cells) + _note_results(setup, wanted, waiting)
     if "check" in targets and plan.runtime.get("precision") == FAST:
         notes.append(f"the check runs with precision={FAST}; precision=float32 takes a quarter longer")
     if settings.hours:
@@ -87,7 +86,7 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
     if runs and is_exact:
         later = f"; {len(waiting) - len(runs)} more are left for the next call" if len(waiting) > len(runs) else ""
         notes.append(f"{plural(len(runs), 'run')} to train, {at_once} at a time: roughly {human_time(duration)}{later}")
-    return Choice(runs, _list_drawn(catalogue, scope, cells, runs), selected, threads, notes, is_exact)
+    return Choice(runs, _list_drawn(catalogue, scope, cells, runs), cells, threads, notes, is_exact)
 
 
 def list_chosen_runs(setup: Setup) -> list[str]:
@@ -172,25 +171,6 @@ def _select(setup: Setup, scope: Sequence[Item]) -> list[Selected]:
         if one.cell.refusal and not settings.hours:
             raise SettingError("cells", one.words, f"cannot be trained at this scale, where {one.cell.refusal}")
     return kept
-
-
-def _select_compared(setup: Setup, scope: Sequence[Item]) -> list[Selected]:
-    """Return the cells of `compare` with the added runs. With `again`, include their original runs too."""
-    settings = setup.settings
-    cells = []
-    for item in (item for item in setup.plan.items.values() if item.additions):
-        if item.name not in {target.name for target in scope}:
-            raise SettingError("compare", item.name, "is in none of the targets: leave them out")
-        is_blank = item.curves and not any(map(setup.catalogue.has_result, item.without_additions().possible_runs))
-        if is_blank and not (settings.again or settings.cells):
-            raise SettingError("compare", item.name, "has no curves at this scale yet: again=true trains them, too")
-        for addition in item.additions:
-            for cell in map(item.experiments.__getitem__, addition.places):
-                paired = tuple(name for name in cell.possible if name in addition.runs)
-                cells.append(Selected(item, cell, tuple(addition.runs[name] for name in paired)))
-                if settings.again:
-                    cells.append(Selected(item, cell, paired))
-    return cells
 
 
 def _list_wanted(setup: Setup, scope: Sequence[Item], cells: Sequence[Selected]) -> set[str]:
@@ -305,9 +285,6 @@ def _note_results(setup: Setup, wanted: set[str], waiting: Sequence[str]) -> lis
         notes.append(f"{edited} was edited, so shipped runs are trained again; reuse=same_config keeps them")
     if stale := sum(not catalogue.is_valid(name) for name in catalogue.recorded - wanted):
         notes.append(f"made by other code or damaged, and not asked for: {plural(stale, 'record')}")
-    paired = {name for item in setup.plan.items.values() for addition in item.additions for name in addition.runs}
-    if lacking := sum(not catalogue.has_result(name) for name in paired - wanted):
-        notes.append(f"missing or outdated: {plural(lacking, 'run')} of the compared cells; again=true trains them")
     return notes
 
 

@@ -71,9 +71,7 @@ class Setup:
     @property
     def is_limited(self) -> bool:
         """Whether the call trains only some of the runs of its targets, or only a part of them."""
-        return (
-            self.pauses or bool(self.settings.cells) or ("compare" in self.plan.runtime and not self.plan.only_shipped)
-        )
+        return self.pauses or bool(self.settings.cells)
 
     def explain_full_disk(self) -> str:
         """Return a line if the disk of the results, of the figures or of Snakemake's own files is full."""
@@ -136,7 +134,7 @@ def read_setup(values: Mapping[str, Any]) -> Setup:
     refuse_impossible(figures)
     plan = Plan(settings.scale, settings.set, runtime, study=study)
     if plan.study:
-        study_files.refuse_overwriting(figures, tunes=bool(plan.study.file.tune))
+        study_files.refuse_overwriting(figures, tunes=plan.study.file.is_tuned)
     setup = Setup(settings, plan, figures, Catalogue(plan, results, figures))
     if plan.only_shipped and (setup.is_limited or settings.again):
         raise SettingError("reuse", "shipped", "trains nothing: leave it out, shipped runs count without it")
@@ -149,9 +147,9 @@ def _add_study(values: Mapping[str, Any], path: Path) -> dict[str, Any]:
     """Return Snakemake's `config` with what a study's file says. It uses no shipped runs, whose data may differ."""
     file = read_study(path)
     for key, value in values.items():
-        if key in ("cells", "compare") or (key, value) in (("reuse", "shipped"), ("again", False)):
+        if key == "cells" or (key, value) in (("reuse", "shipped"), ("again", False)):
             raise SettingError(key, value, "is for the papers' tables and figures, not for a study")
-    plugins = [*file.plugins, *filter(None, [config.join_own_methods(values).get("plugins")])]
+    plugins = [*file.plugins, *filter(None, [config.join_plugins(values).get("plugins")])]
     return {"scale": file.scale, "figures": str(path.with_suffix("")), **values, "plugins": plugins, "again": True}
 
 

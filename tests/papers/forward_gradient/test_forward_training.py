@@ -13,6 +13,7 @@ from comparison import assert_survives_stops
 from papers.forward_gradient.runs import advance, digits, fresh, parameters, recorded, tiny
 from unlocked.errors import SettingError
 from unlocked.papers.forward_gradient import network
+from unlocked.papers.forward_gradient.training import learning_rate
 from unlocked.planning import config
 from unlocked.vision import networks
 from unlocked.vision.data import Dataset, Split
@@ -124,7 +125,8 @@ def test_schedules() -> None:
     for schedule in ("step", "proportional", "constant"):
         one = fresh(optim__schedule=schedule, **long)
         counted[schedule] = [
-            one.lr_factor(number) for number in (0, one.total * 59 // 1000, one.total * 3 // 10, one.total - 1)
+            learning_rate(one.run, number) / one.run.optim.lr
+            for number in (0, one.total * 59 // 1000, one.total * 3 // 10, one.total - 1)
         ]
     assert counted == {"step": [1, 1, 0.5, 0.125], "proportional": [1, 1, 0.5**5, 0.5**16], "constant": [1] * 4}
 

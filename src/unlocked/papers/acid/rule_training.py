@@ -2,13 +2,13 @@
 
 import copy
 import functools
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 import networkx as nx
 import numpy as np
 from torch import Tensor
-from torch.utils._pytree import tree_map_only
+from torch.utils._pytree import tree_leaves, tree_map_only
 
 from unlocked import optim, registry
 from unlocked.gossip import rules, topology
@@ -35,6 +35,7 @@ class _RuleEngine(Engine):
         vars(self).update(vars(engine), together=False)
         self.stack = self.x.new_empty(min(self.group_size, run.workers) if self.batched else 0, self.x.shape[1])
         self._name = run.method
+        self.sent = 0  # bytes of the tensors in all messages
         graph = topology.build(run.graph, run.workers, run.seed)
         rule: Any = functools.partial(rules.RULES[run.method], **parse_options(run.method, run["options"]))
         self._workers = [rule(x.clone(), graph.copy(), run.rate, rank) for rank, x in enumerate(self.x)]
@@ -68,6 +69,7 @@ class _RuleEngine(Engine):
             for rank in pair:
                 self._call(rank, "elapse", time - float(self.last[rank]))
             messages = [copy.deepcopy(self._call(rank, "send")) for rank in pair]
+            self.sent += sum(leaf.nbytes for leaf in tree_leaves(messages) if isinstance(leaf, Tensor | np.ndarray))
             for rank, message in zip(pair, reversed(messages), strict=True):
                 self._call(rank, "receive", message)
         self.last[i] = self.last[j] = times
@@ -101,6 +103,25 @@ class _RuleEngine(Engine):
 class RuleTraining(GossipTraining):
     """Network training by a registered rule."""
 
+    engine: _RuleEngine
+
     def __init__(self, run: Baseline, data: Dataset) -> None:
         super().__init__(run, data)
         self.engine = _RuleEngine(self.engine, run)
+        self._sent = [0] * self.spans  # bytes, up to each evaluation
+
+    def advance(self, span: int, skip: int) -> Iterator[None]:
+        for _ in super().advance(span, skip):
+            self._sent[span] = self.engine.sent
+            yield
+
+    def _count_bytes(self, communications: np.ndarray) -> np.ndarray:
+        return np.array(self._sent)
+
+    def state(self) -> dict[str, Any]:
+        return super().state() | {"sent": self._sent}
+
+    def restore(self, state: dict[str, Any]) -> None:
+        super().restore(state)
+        self._sent = [*state.get("sent", self._sent)]
+        self.engine.sent = max(self._sent)

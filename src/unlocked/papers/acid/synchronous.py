@@ -116,7 +116,11 @@ class AllReduceTraining:
         return self.evaluator.tested
 
     def counts(self) -> dict[str, Any]:
-        return {"gradients": self.gradients, "gradients_per_worker": [self.done] * self.run.workers}
+        """A ring all-reduce sends as many bytes as workers - 1 averagings of pairs, and counts as so many."""
+        workers = self.run.workers
+        per_step = workers, workers - 1, 2 * (workers - 1) * self.x.nbytes
+        traffic = [[cut.stop * count for count in per_step] for cut in self.cuts if cut.stop <= self.done]
+        return {"gradients": self.gradients, "gradients_per_worker": [self.done] * workers, "traffic": traffic}
 
     def state(self) -> dict[str, Any]:
         vectors = {"x": self.x, "m": self.m, "losses": self.losses}

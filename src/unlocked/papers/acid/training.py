@@ -77,7 +77,6 @@ class Simulated:
         self.engine = engine
         self.source = source
         self.spans = len(cuts)
-        self.counts = engine.counts
 
     def length(self, span: int) -> int:
         return sum(1 for _ in schedules.levels(self.events, self.cuts[span]))
@@ -93,6 +92,9 @@ class Simulated:
 
     def healthy(self) -> bool:
         return math.isfinite(self.engine.losses[0])
+
+    def counts(self) -> dict[str, Any]:
+        return self.engine.counts()
 
     def state(self) -> dict[str, Any]:
         return self.engine.state()
@@ -155,6 +157,16 @@ class GossipTraining(Simulated):
 
     def glance(self, gradients: int) -> Measurement:
         return common.measure_loss(self.run, self.data, self.engine.losses, gradients, float(self.engine.last.max()))
+
+    def counts(self) -> dict[str, Any]:
+        ends = [cut.stop - 1 for cut in self.cuts]
+        gradients, communications = (np.cumsum(self.events.kind == kind)[ends] for kind in (GRADIENT, COMMUNICATION))
+        traffic = np.stack([gradients, communications, self._count_bytes(communications)], 1)
+        return super().counts() | {"traffic": traffic[gradients <= self.gradients].tolist()}
+
+    def _count_bytes(self, communications: np.ndarray) -> np.ndarray:
+        """Return the bytes sent up to each evaluation. In an averaging, both workers send their parameters."""
+        return 2 * self.engine.x[0].nbytes * communications
 
     build_model = staticmethod(common.build_model)
 

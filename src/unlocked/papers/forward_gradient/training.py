@@ -34,6 +34,13 @@ def epoch_order(seed: int, epoch: int, images: int) -> np.ndarray:
     return seeding.generator(seed, "data order", epoch).permutation(images)
 
 
+def learning_rate(run: Trained, step: int) -> float:
+    """Return the learning rate after so many steps."""
+    sgd = run.optim
+    epochs = {"step": sgd.epochs, "proportional": 100, "constant": 0}[sgd.schedule]
+    return sgd.lr * optim.step_factor(int(step * epochs / run.total_gradients), sgd.step_every, sgd.step_gamma)
+
+
 def name_metrics(part: str, accuracy: Tensor, loss: Tensor, blocks: int | None = None) -> dict[str, Any]:
     """Return accuracy and loss as metrics of every block, and those of the last block as metrics of the net.
 
@@ -102,7 +109,7 @@ class ForwardTraining:
         network.redraw_(self.net, self.run, number)
         if self._is_channels_last:
             images = images.contiguous(memory_format=torch.channels_last)
-        lr = self.run.optim.lr * self.lr_factor(number)
+        lr = learning_rate(self.run, number)
         estimate = self.learner.learn_(images, labels, network.make_noise(self.run, number), lr)
         if self.recent:
             self.recent.add(estimate)
@@ -113,12 +120,6 @@ class ForwardTraining:
             self.sums[1, self.blocks :] += estimate.probe_correct
         self.samples += len(labels)
         self.notes = estimate.notes
-
-    def lr_factor(self, number: int) -> float:
-        """Return the schedule's factor on the learning rate at a step."""
-        sgd = self.run.optim
-        epochs = {"step": sgd.epochs, "proportional": 100, "constant": 0}[sgd.schedule]
-        return optim.step_factor(int(number * epochs / self.total), sgd.step_every, sgd.step_gamma)
 
     def length(self, span: int) -> int:
         return len(self.cuts[span])

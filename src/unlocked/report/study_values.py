@@ -1,0 +1,90 @@
+"""Reads the measures of a study from records, and names and formats them."""
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+import pandas as pd
+
+from unlocked.items.frames import Frames
+from unlocked.papers.run import Run
+from unlocked.planning.study_measures import TO_TARGET, is_percentage, is_rising
+lazy from unlocked.papers.acid.common import learning_rate as gossip_rate
+lazy from unlocked.papers.forward_gradient.training import learning_rate as forward_rate
+
+TITLES = {
+    "optim.lr": "learning rate",
+    "optim.weight_decay": "weight decay",
+    "optim.momentum": "momentum",
+    "model.width": "width",
+    "train_loss": "training loss",
+    "virtual_seconds": "simulated seconds",
+    "time": "simulated seconds",
+    "bytes": "megabytes sent",
+    "step_seconds": "seconds for a step",
+    "peak_memory": "peak memory (MiB)",
+}
+
+
+def get_title(key: str) -> str:
+    """Return a setting or a measure in words."""
+    return TITLES.get(key, key.removeprefix("options.").replace("_", " ")) + " (%)" * is_percentage(key)
+
+
+def format_value(value: Any) -> str:
+    return f"{value:g}" if isinstance(value, float) else str(value)
+
+
+def format_like(value: float, size: float, measure: str, sign: str = "") -> str:
+    """Format a value of a measure with the decimals that give `size` three digits; an accuracy with one."""
+    decimals = 1 if is_percentage(measure) else max(0, 2 - math.floor(math.log10(abs(size) or 1)))
+    return (f"{value:{sign}.{decimals}f}" if decimals < 6 and size < 1e9 else f"{value:{sign}.3g}").replace("-", "−")
+
+
+def add_costs(frames: Frames) -> Frames:
+    """Return frames with accuracies in percent, whose history has a column for each cost."""
+    history = frames.history[frames.history["index"] == -1]
+    rows = [(name, *row) for name, own in frames.column("counts.traffic").dropna().items() for row in [(0, 0, 0), *own]]
+    traffic = pd.DataFrame(rows, columns=["run", "step", "communications", "bytes"]).set_index(["run", "step"])
+    history = history.join(traffic.astype(float) / [1, 1e6], on=["run", "step"]).assign(
+        value=history["value"].mask(history["metric"].map(is_percentage).astype(bool), 100 * history["value"]),
+        epochs=history["epoch"],
+        gradients=history["step"],
+        time=history["virtual_time"] * history["run"].map(frames.column("clock.gradient_seconds")).astype(float),
+    )
+    return Frames(frames.runs, history)
+
+
+def measure_runs(frames: Frames, measure: str, target: Mapping[str, float]) -> pd.DataFrame:
+    """Return for each run the `value` of a measure, and whether that is only a bound, as it has `missed` the target.
+
+    The frames are from `add_costs`. A run that diverged has missed any target, and has no other values.
+    """
+    diverged = frames.column("diverged").astype(bool)
+    if measure.endswith(TO_TARGET):
+        ((metric, goal),) = target.items()
+        rows = frames.rows(metric)
+        cost = measure.removesuffix(TO_TARGET)
+        hits = rows[rows["value"] >= goal if is_rising(metric) else rows["value"] <= goal]
+        missed = diverged | ~frames.runs.index.isin(hits["run"])
+        value = hits.groupby("run")[cost].min().reindex(frames.runs.index).mask(missed, rows.groupby("run")[cost].max())
+        return pd.DataFrame({"value": value.astype(float), "missed": missed & (diverged | value.notna())})
+    if measure == "peak_memory":
+        value = frames.column("gpu_memory_mb").astype(float).fillna(frames.column("memory_mb").astype(float))
+    else:
+        value = frames.column("gradient_seconds" if measure == "step_seconds" else measure).astype(float)
+    return pd.DataFrame({"value": value.mask(diverged) * (100 if is_percentage(measure) else 1), "missed": False})
+
+
+def list_rates(run: Any) -> dict[str, float]:
+    """Return the learning rates that apply in the first step, after the warm-up if there is one, and in the last."""
+    last = run.total_gradients - run.get("workers", 1)
+    steps = {"first": 0, "last": last}
+    if has_warm_up(run):
+        warm = math.ceil(run.optim.warmup_epochs * run.total_gradients / run.optim.epochs)
+        steps = {"first": 0, "warm": min(last, warm) - 1, "last": last}
+    return {when: (gossip_rate if run.paper == "acid" else forward_rate)(run, step) for when, step in steps.items()}
+
+
+def has_warm_up(run: Run) -> bool:
+    return run["optim.schedule"] == "large_batch" and bool(run["optim.warmup_epochs"])
