@@ -51,7 +51,7 @@ def train(words: list[str], epochs: float, data_root: str) -> dict[str, object]:
     plan = Plan("paper", runtime={"data_root": data_root}, only=["acid_table_4"])
     [ring] = select_cells(plan, "acid_table_4 method=acid graph=ring workers=64 seed=0")
     changes = SMALL | {"evaluation.points": round(300 / EVERY)} | flatten(config.from_dotlist(words))
-    run = plan.change_run(plan.possible_runs[ring.runs[0]], changes)
+    run = plan.change_run(plan.possible_runs[ring.runs[0]], changes, ring.item.name)
     allocator.keep_freed_memory()
     runner.prepare_torch(run)
     made = provenance.describe_process()

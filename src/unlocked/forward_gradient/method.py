@@ -86,7 +86,7 @@ class Method(Settings):
         self.refuse_idle("step", self.mode == "finite_differences", "mode = finite_differences")
         if self.span:
             self.refuse_unless(self.of_guess.projected, "span", f"is a projection, which {self.guess} does without")
-            self.refuse_unless(self.space == "activity", "span", "needs space = activity, where samples have guesses")
+            self.refuse_idle("span", self.space == "activity", "space = activity, where samples have guesses")
             self.refuse_unless(not self.averaged, "span", "needs averaged = false: every sample has its coefficients")
             self.refuse_unless(self.normalise is not False, "span", "is an orthogonal projection: leave out normalise")
         if self.mode != "projection":

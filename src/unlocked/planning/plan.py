@@ -91,6 +91,7 @@ class Plan:
         }
         self._rows = self._sort_rows()
         self._runs_of_row: dict[str, dict[int, str]] = {}
+        self._agreed: dict[str, dict[str, Any]] = {}
         self._planned: dict[str, Item] = {}
         self.study: Study | None = None
         if study:
@@ -124,27 +125,32 @@ class Plan:
         """Return the settings that the call gives to all runs of a paper."""
         return {**self.scale.columns[paper], **self._select_runtime(paper), "scale": self.scale.name}
 
-    def _find_shared_settings(self, paper: str) -> dict[str, Any]:
-        """Return the settings in which all rows of the paper's tables agree, as far as their kinds have them."""
-        base = config.read_training(paper)
-        rows = [row.settings for row in self.scale.rows if any(f"{paper}_table" in name for name, _ in row.cells)]
-        names = [list_dotted_names(PAPERS[paper].kind_of({**base, **row})) for row in rows]
-        agreed = {}
-        for key, value in {key: value for row in rows for key, value in row.items()}.items():
-            if all(key in row and row[key] == value for row, own in zip(rows, names, strict=True) if key in own):
-                agreed[key] = value
-        return base | agreed | self._list_shared(paper)
+    def _find_agreed_settings(self, paper: str, prefix: str) -> dict[str, Any]:
+        """Return the settings in which the rows of some items agree, as far as their kinds have them."""
+        if prefix not in self._agreed:
+            rows = [
+                row.settings for row in self.scale.rows if any(f"{name} ".startswith(prefix) for name, _ in row.cells)
+            ]
+            names = [list_dotted_names(PAPERS[paper].kind_of(config.read_training(paper) | dict(row))) for row in rows]
+            self._agreed[prefix] = {
+                key: value
+                for key, value in {key: value for row in rows for key, value in row.items()}.items()
+                if all(key in row and row[key] == value for row, own in zip(rows, names, strict=True) if key in own)
+            }
+        return self._agreed[prefix]
 
-    @functools.cached_property
-    def _shared_settings(self) -> dict[str, dict[str, Any]]:
-        return {paper: self._find_shared_settings(paper) for paper in PAPERS}
+    def change_run(self, run: Run, changes: Mapping[str, Any], item: str) -> Run:
+        """Return a run of an item with some changes.
 
-    def change_run(self, run: Run, changes: Mapping[str, Any]) -> Run:
-        """Return a run with some changes. Settings that only its new kind has are those of the sheet."""
+        Settings that only its new kind has are those that the item's other rows share, or else all tables' rows.
+        """
         kept = flatten(run.settings())
         if "space" in changes:  # the run has derived this from its own space
             kept.pop("averaged", None)
-        settings = self._shared_settings[run.paper] | kept
+        of_tables, of_item = (
+            self._find_agreed_settings(run.paper, name) for name in (f"{run.paper}_table", f"{item} ")
+        )
+        settings = config.read_training(run.paper) | of_tables | of_item | self._list_shared(run.paper) | kept
         kind = PAPERS[run.paper].kind_of(settings | dict(changes))
         settings = {key: value for key, value in settings.items() if key in list_dotted_names(kind)}
         return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()

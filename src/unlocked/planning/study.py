@@ -4,9 +4,10 @@ The plan holds the runs of every point of the tuning grid, so all ids are known 
 among them.
 """
 
+import functools
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import fmean
@@ -32,6 +33,8 @@ UNIMPORTANT = (
     "measure.",
     "evaluation.",
 )  # settings in which a row may differ from a published cell
+
+type Change = Callable[[Run, Mapping[str, Any]], Run]
 
 
 @dataclass(frozen=True)
@@ -246,26 +249,27 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
 
     def plan_candidate(name: str, method: Run, given: Mapping[str, Any], values: Mapping[str, Any]) -> Candidate:
         with prefixing_errors(f"methods.{name}.tune" if file.get_own_grid(name) else "tune"):
-            run = _keep_given(plan, plan.change_run(method, values), {**given, **values})
+            run = _change_keeping(change, method, values, given)
         held_out = {"data.validation": file.validation}
-        trials = add_runs(plan.change_run(run, held_out), file.tuning_seeds) if values else ()
+        trials = add_runs(change(run, held_out), file.tuning_seeds) if values else ()
         return Candidate(values, trials, add_runs(run, file.seeds))
 
     with prefixing_errors("study"):
         file = _complete_seeds(plan, file)
         _refuse_size(file)
         like = _select_cell(plan, file.like)
+        change = functools.partial(plan.change_run, item=like.item.name)
         with prefixing_errors("settings"):
-            start = plan.change_run(plan.possible_runs[like.runs[0]], file.settings)
+            start = change(plan.possible_runs[like.runs[0]], file.settings)
         if share := start.get("data.validation"):
             right = "would test on the images that the study tunes on: leave it out, and give the share as `validation`"
             raise SettingError("data.validation", share, right)
         arms = []
         for column in expand_grid(file.vary):
             with prefixing_errors("vary"):
-                varied = plan.change_run(start, column)
+                varied = change(start, column)
             shared = {**file.settings, **column}
-            for name, method in _plan_methods(plan, varied, shared, file).items():
+            for name, method in _plan_methods(change, varied, shared, file).items():
                 given = shared | file.get_changes(name)
                 points = expand_grid(file.get_grid(name))
                 candidates = tuple(plan_candidate(name, method, given, values) for values in points)
@@ -290,9 +294,12 @@ def _find_published(plan: Planned, like: Selected, run: Run) -> TableCell | None
     return next((cell for cell in accuracies if describe(plan.possible_runs[cell.possible[0]]) == describe(run)), None)
 
 
-def _keep_given(plan: Planned, run: Run, given: Mapping[str, Any]) -> Run:
-    """Return a run with all `given` settings that its kind has. A later change may have derived them anew."""
-    return plan.change_run(run, {key: value for key, value in given.items() if key in list_dotted_names(type(run))})
+def _change_keeping(change: Change, run: Run, changes: Mapping[str, Any], given: Mapping[str, Any]) -> Run:
+    """Return a changed run with all earlier `given` settings that its kind has, which a change may derive anew."""
+    run = change(run, changes)
+    return change(
+        run, {key: value for key, value in {**given, **changes}.items() if key in list_dotted_names(type(run))}
+    )
 
 
 def _refuse_idle_settings(file: StudyFile, arms: Sequence[Arm], runs: Mapping[str, Run]) -> None:
@@ -319,13 +326,13 @@ def _select_cell(plan: Planned, text: str) -> Selected:
     return first
 
 
-def _plan_methods(plan: Planned, start: Run, shared: Mapping[str, Any], file: StudyFile) -> dict[str, Run]:
+def _plan_methods(change: Change, start: Run, shared: Mapping[str, Any], file: StudyFile) -> dict[str, Run]:
     """Return a run of each method by its name."""
     runs: dict[str, Run] = {}
     for name in file.methods:
         changes = file.get_changes(name)
         with prefixing_errors(f"methods.{name}"):
-            run = _keep_given(plan, plan.change_run(start, changes), {**shared, **changes})
+            run = _change_keeping(change, start, changes, shared)
         alike = (other for other in runs if file.get_grid(other) == file.get_grid(name))
         if twin := next((other for other in alike if runs[other].id == run.id), None):
             raise SettingError(f"methods.{name}", changes, f"gives the runs of {twin!r}: change another setting")

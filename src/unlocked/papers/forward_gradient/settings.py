@@ -246,8 +246,9 @@ class Trained(ForwardRun):
         if self.optim.batch_size == 1 and self._normalises_single_values():
             right = "must be at least 2 with this stem or these probes: BatchNorm would have one value per channel"
             raise SettingError("optim.batch_size", 1, right)
+        method = self.method
         with prefixing_errors("runtime"):
-            self.method.check_precision(self.runtime.precision)
+            method.check_precision(self.runtime.precision)
 
     def find_uncompilable(self) -> str:
         method = self.method
