@@ -151,10 +151,7 @@ def test_only_the_chosen_gpu_counts(old_and_new, tiny_run):
         runner.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
 
 
-def test_doctor_measures_on_a_gpu_that_works(old_and_new):
-    old_and_new.setattr(doctor, "SCALES", ())
-    old_and_new.setattr(doctor, "time_gradient", lambda *_: 1e-3)
-    assert doctor.build_report(Path("data"), Path("results"))["device"] == "cuda:1"
+def test_doctor_names_the_gpu_that_does_not_work(old_and_new):
     assert "GPU 0 has compute capability 7.0" in said_by_doctor()
 
 

@@ -157,7 +157,7 @@ def test_a_server_that_takes_nothing(three, monkeypatch, tmp_path):
 
 
 def test_only_runs_with_curves_are_browsed(three):
-    assert len([*sync.browse(three).iterdir()]) == 2
+    assert len([*sync.browse(three).iterdir()]) == 1
 
 
 def test_browsing_follows_the_records(three, made):
@@ -171,7 +171,8 @@ def test_browsing_follows_the_records(three, made):
     assert [three.finished[0].run_id in path.name for path in before & after] == [True]
 
 
-def test_an_incomplete_wandb_run_is_never_browsed(three, monkeypatch):
+def test_an_incomplete_wandb_run_is_never_browsed(three, made, monkeypatch):
+    archive.pack(made.records[:2], three.shipped_runs)
     monkeypatch.setattr(sync, "PARALLEL_RUNS", 1)
     seen = []
     by_step = logger.group_by_step

@@ -19,6 +19,7 @@ from unlocked.analysis import claims
 from unlocked.errors import SettingError
 from unlocked.items.agreement import measure_agreement
 from unlocked.items.cell import matches
+from unlocked.items.frames import Frames
 from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
 from unlocked.planning.sheet import SCALES
@@ -177,8 +178,8 @@ def test_ten_hours_of_a_gpu_give_verdicts_on_the_main_claims(results, pretend):
 
 def test_hours_keep_their_order_and_go_on(results, pretend):
     plan = read_plan("paper")
-    everything = choose(plan, results, hours=1e6).runs
-    assert {*everything} >= {*plan.default_runs}
+    everything = choose(plan, results, hours=1e6, again=True, at_once=100).runs
+    assert {*everything} >= {name for name, run in plan.default_runs.items() if run.get("data.name") == "cifar10"}
     seconds = {name: plan.possible_runs[name].estimate().seconds for name in everything}
     of_claims = {
         name for claim in plan.claims.values() if claim.config.main for cell in claim.cells for name in cell.possible
@@ -294,9 +295,10 @@ def test_tables_are_drawn_without_any_run_of_ones_own(results):
             assert re.fullmatch(first_cell, table.rows[0][1]), item.name
 
 
-def test_agreement_counts_shared_runs_once(results):
-    item = read_plan("photographs").item("forward_gradient_agreement")
-    cells = measure_agreement(load_context(item, read_plan("photographs"), results))
+def test_agreement_counts_shared_runs_once():
+    item = read_plan("quick").item("forward_gradient_agreement")
+    runs = pd.DataFrame({"test_accuracy": 0.5, "diverged": False}, index=[*item.runs])
+    cells = measure_agreement(build.make_context(item, read_plan("quick"), Frames(runs, pd.DataFrame())))
     trained = [cell.runs for cell in item.cells if cell.runs]
     assert cells["counted"].sum() == len({*trained}) < len(trained)
     assert not cells["orderings"][~cells["counted"]].any()

@@ -246,11 +246,11 @@ def test_the_report_is_one_file(built: Path, snakemake: Snakemake) -> None:
 
 
 def test_a_shipped_scale_is_drawn_again(project: Path, snakemake: Snakemake) -> None:
-    """With `reuse=shipped` a figure is drawn from its own shipped files, without any run; its data stay the same."""
+    """With `reuse=shipped` a figure is drawn from the shipped runs, without training; its data stay the same."""
     shipped = config.ROOT / "paper_figures" / "photographs"
     own = project / "paper_figures" / "photographs"
     (own / "acid").mkdir(parents=True)
-    for path in (shipped / "runs.csv", *(shipped / "acid").glob("figure_1.*")):
+    for path in (*shipped.glob("runs*"), *(shipped / "acid").glob("figure_1.*")):
         shutil.copy(path, own / path.relative_to(shipped))
     (own / "acid" / "figure_1.pdf").write_text("an old one")
     snakemake("acid_figure_1", changes="", settings=("scale=photographs", "reuse=shipped"))

@@ -209,11 +209,11 @@ def is_forced(wildcards):
     return not wildcards.get("started") and bool({"*", wildcards.run}.intersection(list_forced()))
 
 
-def format_training(wildcards, output):
-    """Return a training's command. As it takes `output`, Snakemake does not train again when the command changes."""
+def format_job_options(wildcards):
+    """Return the options of a training that differ between the jobs of a call."""
     setup = get_job_setup(wildcards)
     run = get_run(wildcards)
-    words = ["python -m unlocked train --runs", run.id, setup.format_options()]
+    words = []
     if threads := count_shared_threads(wildcards):
         words.append(f"--runtime threads={threads}")
     if setup.settings.hours and wildcards.get("started"):
@@ -222,8 +222,6 @@ def format_training(wildcards, output):
         words.append("--again")
     if threads or run.runtime.threads > 1 or run.runtime.device != "cpu":  # a fork can have neither threads nor a GPU
         words.append("--alone")
-    if is_launched(wildcards):
-        words.insert(0, f"srun --ntasks={run.processes}")
     return " ".join(words)
 
 

@@ -29,9 +29,12 @@ rule train:
         tasks_per_gpu=lambda w: 1 if is_launched(w) else None,
         cpus_per_task=lambda w: get_run(w).runtime.threads if is_launched(w) else None,
     params:
-        command=format_training,
+        # As these take `output`, Snakemake does not train again when they change.
+        srun=lambda w, output: f"srun --ntasks={get_run(w).processes}" if is_launched(w) else "",
+        settings=lambda w, output: get_job_setup(w).format_options(),
+        job=lambda w, output: format_job_options(w),
     shell:
-        "{params.command} > {log:q} 2>&1"
+        "{params.srun} python -m unlocked train --runs {wildcards.run} {params.settings} {params.job} > {log:q} 2>&1"
 
 
 use rule train as advance with:

@@ -65,8 +65,8 @@ class Results:
 
     def _compare(self, arm: Arm, measure: str) -> dict[str, Any]:
         """Return mean, deviation and paired difference. If a run has missed the target, the mean is only a bound."""
-        arms = {(other.method, other.column): other for other in self.study.arms}
-        baseline = arms[self.study.file.baseline, arm.column]
+        place = self.study.file.baseline, arm.column
+        baseline = next(other for other in self.study.arms if (other.method, other.column) == place)
         own, theirs = (self._measure(one, measure) for one in (arm, baseline))
         values = own["value"]
         missed = int(own["missed"].sum())
