@@ -151,7 +151,8 @@ def test_only_the_chosen_gpu_counts(old_and_new, tiny_run):
         runner.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
 
 
-def test_doctor_names_the_gpu_that_does_not_work(old_and_new):
+@pytest.mark.usefixtures("old_and_new")
+def test_doctor_names_the_gpu_that_does_not_work():
     assert "GPU 0 has compute capability 7.0" in said_by_doctor()
 
 

@@ -448,6 +448,29 @@ def test_a_gossip_rule_and_what_is_added_later():
 
 
 @pytest.mark.long
+def test_a_study_goes_on_with_another_data_root():
+    study = GOSSIP | {"tune": {}, "seeds": [0]}
+    for root, methods in (("here", {"theirs": {}}), ("there", study["methods"])):
+        Path(root).mkdir()
+        set_up(study | {"methods": methods})
+        call("mine.yaml", "--config", "wandb=disabled", f"data_root={root}")
+    assert pd.read_csv("mine/table.csv")["seeds"].tolist() == [1, 1]
+
+
+@pytest.mark.long
+def test_sigterm_to_the_workflow_pauses_its_runs():
+    settings = {"workers": 4, "optim.epochs": 30_000, "evaluation.points": 10_000}
+    set_up(GOSSIP | {"tune": {}, "seeds": [0], "methods": {"ours": {}}, "settings": settings})
+    command = [sys.executable, "-m", "unlocked", "study", "mine.yaml", "--cores", "1", "--config", "wandb=disabled"]
+    with subprocess.Popen(command, env=flow.environment(), stderr=subprocess.PIPE, text=True, process_group=0) as one:
+        assert any("test accuracy" in line for line in one.stderr)
+        one.terminate()
+        one.communicate()
+    assert one.returncode
+    assert len(read_setup({"study": "mine.yaml"}).catalogue.unfinished) == 1
+
+
+@pytest.mark.long
 def test_a_paused_study_goes_on():
     set_up(GOSSIP | {"tune": {"optim.lr": [0.003, 0.3]}, "seeds": [0]})
     call("mine.yaml", "--config", "wandb=disabled", "until=0.5")

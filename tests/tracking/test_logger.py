@@ -417,7 +417,7 @@ def test_tracking_that_breaks_does_not_stop_a_run(
 
 
 def test_stop_is_a_flag_first_and_an_interrupt_second() -> None:
-    """The first signal requests a checkpoint, a later Ctrl-C interrupts at once; the old signal handlers are restored."""
+    """The first signal requests a checkpoint, a later Ctrl-C interrupts at once; the old handlers are restored."""
     before = signal.getsignal(signal.SIGINT), signal.getsignal(signal.SIGTERM)
     with recorder.Stop() as stop:
         assert stop.requested is None
