@@ -18,7 +18,8 @@ validation:
   links: { not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn }
 nav:
   - index.md
-  - Results: [check.md, gallery.md, results.md, verdicts.md, costs.md, differences.md, artifact.md]
-  - Use: [install.md, cells.md, sheets.md, long_runs.md, own_method.md, studies.md, data.md, cluster.md, tracking.md]
-  - Methods: [async_gossip.md, forward_gradient.md, stages.md]
-  - Reference: [api.md, commands.md, design.md, settings.md]
+  - The artifact:
+      - What ran: [results.md, verdicts.md, gallery.md, check.md, differences.md]
+      - Running it: [artifact.md, install.md, data.md, cells.md, long_runs.md, cluster.md, costs.md, tracking.md]
+      - Reading it: [design.md, sheets.md, commands.md, settings.md]
+  - The library: [async_gossip.md, forward_gradient.md, stages.md, api.md, own_method.md, studies.md]

@@ -1,4 +1,4 @@
-"""Tests every kind of run on a pretended second GPU, and what is said about GPUs that torch cannot use."""
+"""Tests every kind of run on a mock second GPU, and what is said about GPUs that torch cannot use."""
 
 import itertools
 from pathlib import Path
@@ -7,8 +7,8 @@ import pytest
 import torch
 
 from comparison import StopAfter, train_here
+from mock_gpus import mock_gpus
 from papers.forward_gradient.runs import tiny
-from pretended_gpus import pretended_gpus
 from unlocked.errors import Interrupted, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning import gpus
@@ -76,7 +76,7 @@ def test_a_run_on_the_second_gpu(paper, settings, tiny_run, results, monkeypatch
     """It is stopped, continues from its checkpoint, and uses no other GPU. A run without a network uses none."""
     run = tiny_run(settings | SECOND) if paper == "acid" else tiny(**settings | SECOND)
     monkeypatch.setattr(loop, "STEPS_PER_CHECK", 1)
-    with pretended_gpus() as used:
+    with mock_gpus() as used:
         runner.check_machine(run)
         data = runner.load_data(runner.data_key(run))
         with pytest.raises(Interrupted):
@@ -99,8 +99,8 @@ def test_a_run_on_the_second_gpu(paper, settings, tiny_run, results, monkeypatch
         (lambda x: torch.nn.functional.batch_norm(x.view(2, 2), None, None, x[1:3], training=True), "misaligned"),
     ],
 )
-def test_the_pretended_gpus_notice_mistakes(mistake, message):
-    with pretended_gpus(), pytest.raises((RuntimeError, TypeError), match=message):
+def test_the_mock_gpus_notice_mistakes(mistake, message):
+    with mock_gpus(), pytest.raises((RuntimeError, TypeError), match=message):
         mistake(torch.ones(4).to("cuda:1"))
 
 
@@ -127,8 +127,8 @@ def test_an_old_driver(tiny_run, monkeypatch):
 
 @pytest.fixture
 def old_and_new(monkeypatch):
-    """Pretend a V100 and an A100, and the kernels of torch for CUDA 13."""
-    with pretended_gpus(), monkeypatch.context() as patch:
+    """Mock a V100 and an A100, and the kernels of torch for CUDA 13."""
+    with mock_gpus(), monkeypatch.context() as patch:
         patch.setattr("torch.cuda.get_device_capability", [(7, 0), (8, 0)].__getitem__)
         patch.setattr("torch.cuda.get_arch_list", lambda: ["sm_75", "sm_80", "sm_90", "sm_120", "compute_120"])
         yield patch
@@ -160,7 +160,7 @@ def test_doctor_names_the_gpu_that_does_not_work():
 def test_nccl_needs_a_gpu_for_each_worker(tiny_run, workers, device, gives):
     settings = {"engine": "processes", "method": "allreduce", "runtime.backend": "nccl", "runtime.force": True}
     run = tiny_run(settings | {"workers": workers, "runtime.device": device})
-    with pretended_gpus():
+    with mock_gpus():
         if gives is None:
             runner.check_machine(run)
         else:

@@ -5,14 +5,17 @@ import hashlib
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
+import sys
 from html import escape, unescape
 from html.parser import HTMLParser
 from pathlib import Path
 
 import pytest
 
+import flow
 from fakes import SMALL, fake_sources
 from unlocked import cli
 from unlocked.analysis import claims
@@ -21,7 +24,9 @@ from unlocked.papers import PAPERS
 from unlocked.planning.plan import Plan
 from unlocked.report import html as report
 from unlocked.report import templates
+from unlocked.report.evidence import list_scales
 from unlocked.report.sources import Sources, describe_item
+from unlocked.store import record
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 
@@ -76,21 +81,63 @@ def test_every_item_is_there_and_every_link_has_a_target(sources: Sources, read:
     assert {link[1:] for link in read.values("href", "a") if link.startswith("#")} <= set(ids)
 
 
-def test_the_header_has_every_published_claim_under_its_verdict(sources: Sources, page: str) -> None:
-    header = page[page.index("<header") : page.index("</header>")]
-    listed = {
-        name: verdict
-        for verdict, links in re.findall(r'<li><span class="badge[^>]*>([^<]*)</span>(.*)', header)
-        for name in re.findall(r"#claim-(\w+)", links)
-    }
-    assert {*listed} == {*sources.plan.claims}
-    for name, verdict in listed.items():
-        assert re.search(r'class="badge[^>]*>([^<]*)', section(page, f"claim-{name}"))[1] == verdict
+def test_the_page_begins_with_the_papers_own_setting(read: Reader) -> None:
+    assert read.values("id", "section")[:2] == ["accuracies", "verdicts"]
+    assert {paper.address for paper in PAPERS.values()} <= {*read.values("href", "a")}
+    assert re.findall(r"(\d+) of (\d+) accuracies", read.text) == [("48", "48"), ("458", "462")]
+
+
+def test_a_claim_and_the_cells_that_decide_it_link_both_ways(page: str) -> None:
+    values = dict(re.findall(r'(?s)<details id="(\w+_table_\d+-[^"]*)">(.*?)</details>', page))
+    back = {(claim, name) for name, text in values.items() for claim in re.findall(r'href="#(claim-\w+)"', text)}
+    claims = re.findall(r' id="(claim-\w+)"', page)
+    forth = {(claim, name) for claim in claims for name in re.findall(r'href="#(\w+-[\d.-]+)"', section(page, claim))}
+    assert ("claim-B4", "forward_gradient_table_8-78.5-0.3") in forth
+    assert forth == back
+
+
+def test_each_label_has_the_epochs_of_the_records(page: str, sources: Sources) -> None:
+    scales = {one.plan.scale.name: one for one in list_scales(sources)}
+    checked = 0
+    for name in scales["paper"].plan.items:
+        label = re.search(r"<small>(.*?)</small>", entry := section(page, name))
+        if not (label and "epoch" in label[1]):
+            continue
+        shown = scales[re.search(r"Scale: (\w+)", entry)[1]]
+        item = shown.plan.items[name]
+        records = shown.load_records(item.possible_runs)
+        finished = {f"{one.run['optim.epochs']:g}" for one in records if one.run.network}
+        stated = re.search(r", ((?:[\d.]+(?:, | and )?)+) epochs", label[1])
+        assert {*re.findall(r"[\d.]+", stated[1] if stated else "")} == finished, name
+        if begun := shown.load_unfinished(item.possible_runs if item.config.over_time else ()):
+            furthest = max(one.summary["counts"]["gradients"] * one.run["optim.batch_size"] for one in begun) / 50_000
+            assert float(re.search(r"up to epoch ([\d.]+)", label[1])[1]) == pytest.approx(furthest, rel=0.01), name
+        checked += 1
+    assert checked > 25
+
+
+@pytest.mark.slow
+def test_a_command_of_the_page_fills_its_cell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    plan = Plan("quick", ["acid.training.optim.epochs=2"])
+
+    def read_cell() -> str:
+        page = report.render(Sources(plan, tmp_path / "results", tmp_path / "figures"))
+        entry = page.partition('id="acid_table_4-94.4-0.1"')[2].partition("</details>")[0]
+        return Reader(next(text for text in entry.split("<li>") if "scale=quick" in text).join(["<li>", ""])).text
+
+    before = read_cell()
+    words = shlex.split(before.partition("python3 reproduce.py")[2])
+    done = flow.finish([sys.executable, "-m", "unlocked", "reproduce", "--cores", "1", *words], tmp_path)
+    assert done.returncode == 0, done.stderr
+    (accuracy,) = record.load_all("results")["test_accuracy"]
+    assert before.startswith("not run")
+    assert read_cell().startswith(f"{100 * accuracy:.1f} ")
 
 
 def test_claims_and_their_evidence_link_both_ways(page: str, read: Reader) -> None:
-    names = read.values("id", "details")
-    links = {name: re.findall(r'href="#([\w-]+)"', section(page, name)) for name in names if "." not in name}
+    names = [name for name in read.values("id", "details") if re.fullmatch(r"claim-\w+|\w+_\w+", name)]
+    links = {name: re.findall(r'href="#((?:claim-)?\w+)"', section(page, name)) for name in names}
     forth = {(name, item) for name in links if name.startswith("claim-") for item in links[name]}
     back = {(claim, name) for name in links for claim in links[name] if claim.startswith("claim-")}
     assert ("claim-A7", "acid_small_images") in forth
@@ -129,7 +176,9 @@ def test_nothing_is_fetched(page: str, read: Reader) -> None:
     tags = {name for name, _ in read.tags}
     assert not tags & {"iframe", "object", "embed", "base", "video", "audio", "source", "form"}
     addresses = [*read.values("src"), *read.values("href"), *read.values("srcset")]
-    assert all(address.startswith(("data:", "#")) for address in addresses)
+    assert {address for address in addresses if not address.startswith(("data:", "#"))} == {
+        paper.address for paper in PAPERS.values()
+    }
     (policy,) = [own["content"] for name, own in read.tags if name == "meta" and "http-equiv" in own]
     (script,) = re.findall(r"<script>(.*?)</script>", page, re.DOTALL)
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
@@ -158,7 +207,8 @@ def test_cells_notes_and_sources_are_escaped(read: Reader) -> None:
 
 def test_a_cell_without_results_says_so_and_has_its_command(page: str) -> None:
     entry = Reader("<p " + page.partition('id="acid_table_4-94.4-0.1"')[2].partition("</li>")[0]).text
-    assert "not run : CIFAR-10, ResNet-18 at full width" in entry
+    assert entry.count("seed") == 1  # that of the command
+    assert "not run" in entry
     assert "estimated): python3 reproduce.py --config scale=paper cells=" in entry
     assert "again" not in entry
 
@@ -219,8 +269,15 @@ document.querySelector("iframe").onload = event => {
   box.value = "table 4";
   box.dispatchEvent(new view.Event("input"));
   const first = page.querySelector("#found a");
+  box.focus();
+  box.dispatchEvent(new view.KeyboardEvent("keydown", { key: "ArrowDown", bubbles: true }));
+  const arrowed = page.activeElement === first;
   first.click();
-  box.dispatchEvent(new view.Event("input"));
+  const hits = ["A2CiD2 fig. 3", "missed"].map(words => {
+    box.value = words;
+    box.dispatchEvent(new view.Event("input"));
+    return page.querySelector("#found a")?.getAttribute("href");
+  });
   box.value = "";
   box.dispatchEvent(new view.Event("input"));
   view.dispatchEvent(new view.Event("beforeprint"));
@@ -230,7 +287,7 @@ document.querySelector("iframe").onload = event => {
     broken: images.filter(image => !image.complete || image.naturalWidth === 0).length,
     fetched: fetched.filter(name => !name.startsWith("data:")),
     font: parseFloat(view.getComputedStyle(page.querySelector("main p")).fontSize),
-    search: [first.textContent.split(":")[0], folded, item.open],
+    search: [first.textContent.split(":")[0], folded, item.open, arrowed, ...hits],
     printed: [...page.querySelectorAll(".item, .claim")].every(part => part.open),
   };
   document.body.textContent = "FOUND" + JSON.stringify(found) + "END";
@@ -256,7 +313,7 @@ def browse(page: str, width: int, folder: Path) -> tuple[dict, str]:
 
 @pytest.mark.slow
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
-@pytest.mark.parametrize("width", [390, 1400])
+@pytest.mark.parametrize("width", [360, 1280])
 def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     """All pictures are drawn, nothing is fetched, nothing is wider than the page, and the console stays empty.
 
@@ -266,7 +323,7 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     found, log = browse(page, width, tmp_path)
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
-    assert found.pop("search") == ["A²CiD², Table 4", True, True]
+    assert found.pop("search") == ["A²CiD², Table 4", True, True, True, "#acid_figure_3", "#accuracies"]
     assert found == {"hits": 0, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
 

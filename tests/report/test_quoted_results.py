@@ -69,7 +69,7 @@ def read_verdicts(markdown):
 def test_one_verdict_everywhere(sources, page, monkeypatch):
     expected = read_verdicts(README)
     assert {*expected} == {*sources.plan.claims}
-    assert read_verdicts(read_page("results.md")) == read_verdicts(read_page("artifact.md")) == expected
+    assert read_verdicts(read_page("results.md")) == expected
     monkeypatch.setattr(reports, "make_section", lambda *_: [])  # the curves take seconds
     openings = [report.blocks[1].text for report in reports.define_reports(sources).values()]
     assert read_verdicts("\n".join(openings)) == expected
@@ -81,7 +81,7 @@ def test_a_changed_verdict_is_found(sources, monkeypatch):
     """Each file that shows it is out of date, and no other."""
     monkeypatch.setattr(claims, "combine_verdicts", lambda _: claims.INCONCLUSIVE)
     stale = docs.list_stale(sources)
-    assert [path.name for path in stale] == ["README.md", "artifact.md", "results.md"]
+    assert [path.name for path in stale] == ["README.md", "results.md"]
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,13 @@ function unfold(hash) {
 }
 
 function simplify(text) {
-  return text.toLowerCase().replaceAll("²", "").replaceAll("_", " ");
+  return text
+    .normalize("NFKC") // A²CiD² becomes A2CiD2
+    .toLowerCase()
+    .replaceAll("_", " ")
+    .replace(/\bfig\b\.?/g, "figure ")
+    .replace(/\btab\b\.?/g, "table ")
+    .replaceAll("a2cid2", "acid");
 }
 
 // The whole phrase in the title counts most, then its single words. An entry that lacks a word is no hit.
@@ -43,11 +49,24 @@ function search() {
   hitList.replaceChildren(...lines.map(makeLine));
 }
 
+function moveFocus(event) {
+  const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+  if (!step) return;
+  event.preventDefault();
+  const stops = [box, ...hitList.querySelectorAll("a")];
+  stops.at((stops.indexOf(document.activeElement) + step) % stops.length).focus({ preventScroll: true });
+}
+
 box.parentElement.hidden = false;
+box.parentElement.addEventListener("keydown", moveFocus);
+box.parentElement.addEventListener("keydown", event => {
+  if (event.key !== "Escape") return;
+  hitList.replaceChildren();
+  box.focus({ preventScroll: true });
+});
 box.addEventListener("input", search);
 box.addEventListener("keydown", event => {
   if (event.key === "Enter") hitList.querySelector("a")?.click();
-  if (event.key === "Escape") hitList.replaceChildren();
 });
 document.addEventListener("click", event => {
   const link = event.target.closest("a[href^='#']");

@@ -6,7 +6,7 @@ if Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile":
     rule compare_curves:
         """Measure how far the start of a run at the paper's setting is from the published curves, and draw both."""
         input:
-            lambda w: list_goals(name for cell in get_choice().cells for name in cell.runs),
+            lambda w: list_run_targets(name for cell in get_choice().cells for name in cell.runs),
         output:
             picture=f"{RESULTS}/paper/check.png",
             distances=f"{RESULTS}/paper/check.txt",

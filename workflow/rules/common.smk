@@ -118,24 +118,24 @@ def choose_for(setup):
 # Training
 
 
-def list_goals(names, choice=None):
+def list_run_targets(names, choice=None):
     """Return the files that stand for runs: of those that the call trains, and of those that have a valid record.
 
     That is the record's summary, which `rule train` makes. A run that may pause has no summary yet, and one whose
-    record is outdated has one already, so these are asked for by a mark of this call, which `rule advance` makes.
+    record is outdated has one already, so these are asked for by a flag file of this call, which `rule advance` makes.
     """
     setup = get_setup()
     catalogue = setup.catalogue
     kind = "check" if is_check() else "advance"
     trained = (choice or get_choice()).runs
-    goals = []
+    targets = []
     for name in names:
         folder = catalogue.folder(name)
         if name in trained and (setup.pauses or (folder / "summary.json").is_file()):
-            goals.append(f"{CALL_FOLDER}/{kind}/{folder.relative_to(RESULTS)}")
+            targets.append(f"{CALL_FOLDER}/{kind}/{folder.relative_to(RESULTS)}")
         elif name in trained or ((folder / "summary.json").is_file() and catalogue.is_valid(name)):
-            goals.append(str(folder / "summary.json"))
-    return goals
+            targets.append(str(folder / "summary.json"))
+    return targets
 
 
 def get_job_setup(wildcards):
@@ -228,16 +228,16 @@ def format_job_options(wildcards):
 # Tables and figures
 
 
-def list_marks(item):
+def list_flag_files(item):
     """Return the outputs of an item by which Snakemake knows that its files, which may be shipped, are not enough.
 
-    `drawn` is lost together with Snakemake's memory of parameters. `due` belongs to this call, so it is always missing:
+    `drawn` is lost together with Snakemake's memory of parameters. `redraw` belongs to this call, so it is always missing:
     an item with runs to train needs it, because missing inputs alone start no job. It takes the listing of `cells`.
     """
-    marks = {"drawn": f".snakemake/drawn/{revision.digest(str(SETUP.figures))}/{SCALE}/{item.name}"}
+    flags = {"drawn": f".snakemake/drawn/{revision.digest(str(SETUP.figures))}/{SCALE}/{item.name}"}
     if SETUP.is_limited or WAITING.intersection(list_own_runs(item)):
-        marks["due"] = f"{CALL_FOLDER}/{item.name}.txt"
-    return marks
+        flags["redraw"] = f"{CALL_FOLDER}/{item.name}.txt"
+    return flags
 
 
 def list_outputs(target, wildcards=None):
@@ -249,9 +249,9 @@ def list_outputs(target, wildcards=None):
         drawn = [item for item in items if item.name in choice.items] or items  # each job says what is missing
     else:
         drawn = [item for item in items if item.name in choice.items]
-    files = [path for item in drawn for path in (*SETUP.list_files(item).values(), *list_marks(item).values())]
+    files = [path for item in drawn for path in (*SETUP.list_files(item).values(), *list_flag_files(item).values())]
     names = {name for item in items for name in item.possible_runs}
-    return files + list_goals(name for name in choice.runs if name in names)
+    return files + list_run_targets(name for name in choice.runs if name in names)
 
 
 def list_own_runs(item):
@@ -265,7 +265,7 @@ def list_shown_runs(item):
 
 
 def list_records(item, wildcards=None):
-    return list_goals(list_shown_runs(item))
+    return list_run_targets(list_shown_runs(item))
 
 
 def records_of(name):
@@ -277,7 +277,7 @@ def records_of(name):
         runs = [run for run in list_own_runs(item) if run in trained or SETUP.catalogue.is_valid(run)]
         return {
             "records": [str(SETUP.catalogue.folder(run) / "summary.json") for run in runs],
-            "item": [*SETUP.list_files(item).values(), *list_marks(item).values()],
+            "item": [*SETUP.list_files(item).values(), *list_flag_files(item).values()],
         }
 
     return unpack(list_inputs)
@@ -301,7 +301,7 @@ def format_cells(item, wildcards, output):
     if not selections:
         return "true"
     options = f"{SETUP.format_options(without=['until'])} --figures {shlex.quote(str(SETUP.figures))}"
-    return f"python -m unlocked cells {shlex.quote('; '.join(selections))} {options} > {output.due}"
+    return f"python -m unlocked cells {shlex.quote('; '.join(selections))} {options} > {output.redraw}"
 
 
 def declare_files(item):
@@ -316,7 +316,7 @@ def declare_files(item):
         subcategory=f"{kind}s",
         labels={"item": item.title, "kind": kind},
     )
-    return files | {name: touch(path) for name, path in list_marks(item).items()}
+    return files | {name: touch(path) for name, path in list_flag_files(item).items()}
 
 
 def list_table_of_runs():
@@ -329,16 +329,16 @@ def list_table_of_runs():
 
 
 @cache
-def list_goals_after_tuning():
-    """Return the goals of the runs that the tuning of this call has chosen."""
+def list_run_targets_after_tuning():
+    """Return the targets of the runs that the tuning of this call has chosen."""
     setup = replace(SETUP, catalogue=Catalogue(PLAN, RESULTS, SETUP.figures))
     names = [name for name in list_chosen_runs(setup) if name not in get_choice().runs]
-    return list_goals(names, choose_for(setup))
+    return list_run_targets(names, choose_for(setup))
 
 
 def list_tuned_runs(wildcards):
     checkpoints.tune.get()
-    return list_goals_after_tuning()
+    return list_run_targets_after_tuning()
 
 
 def verbatim(value):

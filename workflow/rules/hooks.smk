@@ -76,7 +76,7 @@ def show_results():
     """Print the cells that were asked for, or how many have a result, and where the files are."""
     drawn = [PLAN.items[job.rule.name] for job in STATE["progress"].drawings] if STATE else []
     for item in drawn:
-        if listing := list_marks(item).get("due"):
+        if listing := list_flag_files(item).get("redraw"):
             print(Path(listing).read_text(encoding="utf-8"), end="")
     if any(item.cells for item in drawn) and not SETUP.settings.cells:
         catalogue = Catalogue(PLAN, RESULTS, SETUP.figures)

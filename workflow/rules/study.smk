@@ -5,7 +5,7 @@ if PLAN.study:
     checkpoint tune:
         """Wait for the runs on the validation set. Their records say which runs count."""
         input:
-            lambda w: list_goals(PLAN.study.trials),
+            lambda w: list_run_targets(PLAN.study.trials),
         output:
             touch(f"{CALL_FOLDER}/tuned"),
         localrule: True
@@ -13,14 +13,14 @@ if PLAN.study:
     rule study:
         """Write the table, the figures and the W&B report from the runs that are finished."""
         input:
-            chosen_earlier=lambda w: list_goals(list_chosen_runs(SETUP)),
+            chosen_earlier=lambda w: list_run_targets(list_chosen_runs(SETUP)),
             chosen_now=list_tuned_runs,
         output:
             # If the job fails, those of an earlier call stay.
             *(update(f"{SETUP.figures}/table.{suffix}") for suffix in ("tex", "md", "csv")),
             curves=report(update(f"{SETUP.figures}/curves.png")),
             page=update(f"{SETUP.figures}/page.tex"),
-            due=touch(f"{CALL_FOLDER}/drawn"),  # of this call, because missing inputs alone start no job
+            redraw=touch(f"{CALL_FOLDER}/drawn"),  # of this call, because missing inputs alone start no job
         log:
             f"{RESULTS}/{SCALE}/logs/study-{revision.digest(str(SETUP.figures))}.log",
         localrule: True

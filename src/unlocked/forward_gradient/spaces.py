@@ -73,7 +73,7 @@ class AveragedWeight:
         return [projection.inner(guess, other, self.per_sample) for other in others]
 
     def weigh(self, coefficient: Tensor, guess: Vector) -> Tensor:
-        """Return `c G`, already summed over samples if `gradients` only needs the sum."""
+        """Return the guess scaled by its coefficient. A subclass may also sum the result over the samples."""
         return scale(coefficient, guess)
 
     def sum_samples(self, vector: Vector, ones: Tensor) -> Tensor:

@@ -381,6 +381,8 @@ class Paper:
     venue: str
     kinds: tuple[type[Run], ...]
     kind_of: Callable[[Mapping[str, Any]], type[Run]]  # finds the kind for settings keyed by dotted name
+    address: str = ""
+    headline: str = ""  # the cell of its main result, in the words of `cells`
     data: tuple[str, ...] = ()  # names of the data sets that it trains on
     source: str = ""  # the edition that `configs/<key>/cells.csv` is from, and how it was read
     tabulates_other_runs: bool = False  # whether its tables give rows to runs that stand for none of its cells

@@ -1,13 +1,16 @@
 """Finds the runs of published accuracies at the papers' own setting, shipped or local, and judges each."""
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from unlocked.analysis.accuracy import NOT_JUDGED, judge_accuracy
 from unlocked.items.cell import TableCell
+from unlocked.papers import PAPERS
 from unlocked.papers.acid.items import methods as gossip_methods
 from unlocked.papers.forward_gradient.items.names import name_method
-from unlocked.planning.plan import Item
+from unlocked.planning.plan import Item, Plan
+from unlocked.planning.selection import Selected, select_cells
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.report.sources import Sources
 from unlocked.store.checkpoints import count_gradients, describe_progress
@@ -77,6 +80,36 @@ class Training:
     def data(self) -> str:
         title = DATASETS[self.record.run["data.name"]].title
         return f"{title} ({self.copies})" if self.copies else title
+
+
+@dataclass(frozen=True)
+class Coverage:
+    """How many of a paper's published accuracies have no finished run at its own setting, and which to train next."""
+
+    cells: int
+    untrained: int
+    selection: str  # of the next cell; empty if all are trained
+    printed: str
+    seconds: float  # of that cell on a GPU, estimated
+
+
+def measure_coverage(paper: str, on_gpu: Plan, trainings: Sequence[Training]) -> Coverage:
+    """Return the coverage of a paper. Its headline is trained first, then the cells in the order of its tables."""
+    done = {(one.item.name, str(one.cell.settings)) for one in trainings if not one.record.unfinished}
+    runs = {one.record.run_id for one in trainings if not one.record.unfinished}
+
+    def list_untrained(words: str) -> list[Selected]:
+        cells = (one for one in select_cells(on_gpu, words) if runs.isdisjoint(one.cell.possible))
+        return [one for one in cells if (one.item.name, str(one.cell.settings)) not in done]
+
+    cells, untrained = len(select_cells(on_gpu, paper)), list_untrained(paper)
+    if not untrained:
+        return Coverage(cells, 0, "", "", 0.0)
+    headline = list_untrained(PAPERS[paper].headline)
+    first = (headline or untrained)[0]
+    words = PAPERS[paper].headline if headline else first.words
+    seconds = on_gpu.possible_runs[first.cell.possible[0]].estimate().seconds
+    return Coverage(cells, len(untrained), f"{words} seed=0", first.cell.value, seconds)
 
 
 def list_accuracy_cells(item: Item) -> list[TableCell]:

@@ -96,10 +96,10 @@ def _read_text(path: Path) -> str:
     return path.read_text(encoding="utf-8") if path.is_file() else ""
 
 
-def _list_overview_points(evidence: EvidenceTable) -> tuple[list[pd.DataFrame], str]:
+def _list_overview_points(evidence: EvidenceTable) -> tuple[pd.DataFrame, str]:
     """Return what the picture shows, and a checksum of it."""
-    points = [overview.list_ring_points(evidence.scales[0]), overview.list_training_points(evidence.trainings)]
-    return points, hashlib.sha256("".join(table.to_csv() for table in points).encode()).hexdigest()
+    points = overview.list_training_points(evidence.trainings)
+    return points, hashlib.sha256(points.to_csv().encode()).hexdigest()
 
 
 def _is_drawn(checksum: str) -> bool:
@@ -124,6 +124,6 @@ def update_files(sources: Sources) -> list[Path]:
     if not _is_drawn(checksum):
         picture = paths.writable_path(overview.PICTURE)
         picture.parent.mkdir(parents=True, exist_ok=True)
-        draw_picture(overview.draw_overview(*points), "png", {_POINTS: checksum}, picture)
+        draw_picture(overview.draw_overview(points), "png", {_POINTS: checksum}, picture)
         written.append(picture)
     return written

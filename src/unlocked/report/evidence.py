@@ -10,14 +10,18 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from unlocked._utils import paths
-from unlocked._utils.units import format_fraction, join_words
+from unlocked._utils.units import format_fraction, join_words, plural
 from unlocked.analysis import claims
+from unlocked.items.cell import TableCell
 from unlocked.items.frames import Frames
+from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
+from unlocked.planning.schema import Pair
 from unlocked.planning.sheet import list_scale_names
-from unlocked.report.accuracies import Training, list_trainings
+from unlocked.report.accuracies import Coverage, Training, list_trainings, measure_coverage
 from unlocked.report.sources import FIGURES, Sources
+from unlocked.store.checkpoints import count_gradients, describe_progress
 from unlocked.vision.data import DATASETS
 from unlocked.vision.networks import NETWORKS
 
@@ -58,6 +62,13 @@ class Comparison:
     def size(self) -> str:
         """Data, net and length in words."""
         return describe_size(self.part["runs"], self.sources) if self.part["runs"] else ""
+
+    @property
+    def printed_pairs(self) -> list[Pair]:
+        """The pairs of published cells whose runs were compared."""
+        runs = {*self.part["runs"]}
+        pairs = self.sources.plan.claims[self.part["id"]].pairs[self.part["part"]]
+        return [pair for pair in pairs if all(cell.value and runs.intersection(cell.possible) for cell in pair)]
 
 
 @dataclass(frozen=True)
@@ -101,13 +112,6 @@ class EvidenceTable:
         findings = (finding for finding in self.findings.values() if finding.claim.config.paper == paper)
         return sorted(findings, key=lambda finding: not finding.claim.config.main)
 
-    def group_by_verdict(self, paper: str) -> dict[str, list[Finding]]:
-        """Return the findings on a paper's claims by their verdict, the decided ones first."""
-        groups: dict[str, list[Finding]] = {verdict: [] for verdict in OUTCOMES.values()}
-        for finding in self.select_claims(paper):
-            groups.setdefault(finding.verdict, []).append(finding)
-        return {verdict: findings for verdict, findings in groups.items() if findings}
-
     def group_by_target(self) -> list[list[Comparison]]:
         """Return the comparisons that narrow nets decide, grouped by the command that trains their runs."""
         groups: dict[str, list[Comparison]] = {}
@@ -116,9 +120,27 @@ class EvidenceTable:
                 groups.setdefault(one.target.name, []).append(one)
         return list(groups.values())
 
+    @functools.cached_property
+    def coverage(self) -> dict[str, Coverage]:
+        on_gpu = plan_scale("paper", device="cuda")
+        return {paper: measure_coverage(paper, on_gpu, self.trainings) for paper in PAPERS}
+
+    @functools.cached_property
+    def claims_by_value(self) -> dict[tuple[str, str], list[str]]:
+        """The claims that our runs of a published value help to decide, by its table and its printed text."""
+        claims: dict[tuple[str, str], dict[str, None]] = {}
+        for name, finding in self.findings.items():
+            for cell in (cell for one in finding.comparisons for pair in one.printed_pairs for cell in pair):
+                claims.setdefault((f"{finding.claim.config.paper}_{cell.item}", format_printed(cell)), {})[name] = None
+        return {key: [*names] for key, names in claims.items()}
+
     def list_claims_in(self, item: str) -> list[str]:
         """Return the claims whose cells a table or figure shows."""
         return [name for name, finding in self.findings.items() if item in finding.shown_in]
+
+
+def format_printed(cell: TableCell) -> str:
+    return " ± ".join(filter(None, (cell.value, cell.deviation)))
 
 
 @functools.cache
@@ -207,13 +229,22 @@ def describe_size(names: Sequence[str], sources: Sources) -> str:
     words = [data, join_words(_describe_network(title, widths[title]) for title in widths)]
     if any(map(_has_narrow_auxiliaries, runs)):
         words.append("narrow auxiliary nets")
-    epochs = sorted({run.get("optim.epochs") or 0 for run in runs})
-    words.append(join_words(f"{count:g}" for count in epochs) + " epochs")
+    words += _describe_length(runs, sources)
     words += sorted({run.identity().get("runtime.precision", "") for run in runs} - {""})
     reads = {run.get("gradient_read") for run in runs if run.get("method") == "acid"}
     if reads and "stored" not in reads:
         words.append("gradients not read as the authors do")
     return ", ".join(words)
+
+
+def _describe_length(runs: Sequence[Run], sources: Sources) -> Iterator[str]:
+    """Yield the epochs of the runs that are finished or not begun, and how far the unfinished ones have come."""
+    catalogue = sources.catalogue
+    if epochs := sorted({run.get("optim.epochs") or 0 for run in runs if run.id not in catalogue.unfinished}):
+        yield join_words(f"{count:g}" for count in epochs) + " epochs"
+    if begun := [(run, catalogue.look_up(run.id).gradients) for run in runs if run.id in catalogue.unfinished]:
+        furthest = max(begun, key=lambda one: one[1] / count_gradients(one[0]))
+        yield f"{plural(len(begun), 'unfinished run')} up to {describe_progress(*furthest)}"
 
 
 def _has_narrow_auxiliaries(run: Run) -> bool:

@@ -13,7 +13,7 @@ import pandas as pd
 from unlocked._utils import paths
 from unlocked._utils.units import plural
 from unlocked.items.cell import TableCell
-from unlocked.items.comparison import format_ours
+from unlocked.items.comparison import NOT_RUN, format_ours
 from unlocked.items.frames import Frames
 from unlocked.items.output import write_text
 from unlocked.papers import PAPERS
@@ -22,7 +22,7 @@ from unlocked.planning.selection import Selected
 from unlocked.report import gallery, overview, templates
 from unlocked.report.accuracies import list_accuracy_cells
 from unlocked.report.cells import format_command
-from unlocked.report.evidence import describe_size, gather_evidence, list_scales
+from unlocked.report.evidence import describe_size, format_printed, gather_evidence, list_scales
 from unlocked.report.sources import Sources
 
 DOWNLOADS = {"CSV": ".csv", "PDF": ".pdf", "LaTeX": ".tex"}
@@ -33,11 +33,13 @@ def _describe_version(item: Item, sources: Sources, built: dict[str, Any] | None
     """Return an item as one scale has it, with its size, its files and the command that trains it."""
     stem = sources.find_stem(item)
     files = {label: path for label, suffix in DOWNLOADS.items() if (path := stem.with_suffix(suffix)).is_file()}
-    begun = sources.catalogue.known.intersection(item.runs)
+    begun = sources.catalogue.known.intersection(item.possible_runs)
+    if not item.config.over_time:
+        begun -= sources.catalogue.unfinished.keys()
     return {
         "scale": sources.plan.scale.name,
         "built": built,
-        "size": describe_size(sorted(begun) or item.possible_runs, sources),
+        "size": describe_size(sorted(begun), sources) if begun or not item.possible_runs else NOT_RUN,
         "downloads": {label: path for label, path in files.items() if path.stat().st_size <= LARGEST_DOWNLOAD},
         "command": sources.command(item.name, item.runs),
         "time": sources.time_runs(item.runs),
@@ -67,31 +69,36 @@ def _measure_cell(cell: TableCell, selection: str, sources: Sources) -> dict[str
         "ours_deviation": stdev(percents) if len(percents) > 1 else math.nan,
         "runs": len(percents),
         "diverged": len(names) - len(percents),
-        "unfinished": next(filter(None, map(sources.catalogue.unfinished.get, cell.possible)), None),
     }
-    names = names or [cell.possible[0]]
+    begun = [name for name in cell.possible if name in sources.catalogue.unfinished][:1]
+    size = f"{describe_size(names, sources)}, {plural(len(names), 'seed')}" if names else ""
+    accuracy = "no result yet" if begun and not names else format_ours(summary)
+    names = names or begun or [cell.possible[0]]
     seeds = ",".join(str(sources.plan.possible_runs[name].seed) for name in names)
     return {
-        "accuracy": format_ours(summary),
-        "size": f"{describe_size(names, sources)}, {plural(len(names), 'seed')}",
+        "accuracy": accuracy,
+        "size": size or (describe_size(begun, sources) if begun else f"at the scale {sources.plan.scale.name}"),
         "command": format_command(sources, f"{selection} seed={seeds}", sources.has_packed(names)),
         "time": sources.time_runs(names),
     }
 
 
-def _list_published(name: str, scales: Sequence[Sources]) -> dict[str, list[dict[str, Any]]]:
+def _list_published(name: str, scales: Sequence[Sources], asked_for: Sources) -> dict[str, list[dict[str, Any]]]:
     """Group a table's cells by published accuracy, each with our results at every scale that trained it."""
     items = [sources.plan.items[name] for sources in scales]
+    offered = scales[0], asked_for  # these have a command also where they have no run
     by_value: dict[str, list[dict[str, Any]]] = {}
     for cells in zip(*map(list_accuracy_cells, items), strict=True):
         selection = Selected(items[0], cells[0], ()).words
         ours = [
             _measure_cell(cell, selection, sources)
             for cell, sources in zip(cells, scales, strict=True)
-            if any(run in sources.rows for run in cell.possible) or (sources is scales[0] and cell.possible)
+            if any(run in sources.rows for run in cell.possible)
+            or (any(sources is one for one in offered) and cell.possible)
         ]
-        printed = " ± ".join(filter(None, (cells[0].value, cells[0].deviation)))
-        by_value.setdefault(printed, []).append({"settings": selection.removeprefix(name), "ours": ours})
+        by_value.setdefault(format_printed(cells[0]), []).append(
+            {"settings": selection.removeprefix(name), "ours": ours}
+        )
     return by_value
 
 
@@ -132,7 +139,7 @@ def render(sources: Sources) -> str:
         item.name: {
             "item": item,
             "versions": _list_versions(item.name, scales, asked_for),
-            "published": _list_published(item.name, [scales[0], *evidence.other_precisions, *scales[1:]]),
+            "published": _list_published(item.name, [scales[0], *evidence.other_precisions, *scales[1:]], asked_for),
             "claims": evidence.list_claims_in(item.name),
         }
         for paper in PAPERS

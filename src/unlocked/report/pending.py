@@ -30,7 +30,7 @@ def note_unfinished(unfinished: Mapping[str, str]) -> str:
 
 
 def note_restarts(runs: pd.DataFrame) -> str:
-    """Return a sentence for a caption on the runs that went on from a small state; empty without any."""
+    """Return a sentence for a caption on the runs that resumed from half-precision checkpoints, if any."""
     restarts = runs["restarts"].dropna() if "restarts" in runs else pd.Series()
     named = "".join(f" The run {name} {text}." for name, text in restarts.iloc[:_NAMED].items())
     if len(restarts) > _NAMED:

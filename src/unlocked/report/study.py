@@ -131,9 +131,9 @@ class Results:
     def _name_measure(self, measure: str) -> str:
         if not measure.endswith(TO_TARGET):
             return get_title(measure)
-        ((metric, goal),) = self.study.file.target.items()
-        goal = f"{goal:g} %" if is_percentage(metric) else f"{get_title(metric)} {goal:g}"
-        return f"{get_title(measure.removesuffix(TO_TARGET))} to {goal}"
+        ((metric, threshold),) = self.study.file.target.items()
+        threshold = f"{threshold:g} %" if is_percentage(metric) else f"{get_title(metric)} {threshold:g}"
+        return f"{get_title(measure.removesuffix(TO_TARGET))} to {threshold}"
 
     def _format_cells(self, arm: Arm) -> dict[str, str]:
         """Return the texts of a method in one column, by what they show."""

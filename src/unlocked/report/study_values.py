@@ -62,10 +62,10 @@ def measure_runs(frames: Frames, measure: str, target: Mapping[str, float]) -> p
     """
     diverged = frames.column("diverged").astype(bool)
     if measure.endswith(TO_TARGET):
-        ((metric, goal),) = target.items()
+        ((metric, threshold),) = target.items()
         rows = frames.rows(metric)
         cost = measure.removesuffix(TO_TARGET)
-        hits = rows[rows["value"] >= goal if is_rising(metric) else rows["value"] <= goal]
+        hits = rows[rows["value"] >= threshold if is_rising(metric) else rows["value"] <= threshold]
         missed = diverged | ~frames.runs.index.isin(hits["run"])
         value = hits.groupby("run")[cost].min().reindex(frames.runs.index).mask(missed, rows.groupby("run")[cost].max())
         return pd.DataFrame({"value": value.astype(float), "missed": missed & (diverged | value.notna())})

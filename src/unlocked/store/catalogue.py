@@ -147,7 +147,7 @@ class Catalogue:
         """The ids of the runs that are recorded, packed or unfinished."""
         return self.recorded.union(self.packed, self.unfinished)
 
-    def find_stretch(self, name: str) -> tuple[float, float]:
+    def find_remaining_range(self, name: str) -> tuple[float, float]:
         """Return the fraction of a run that is done, and the fraction at which it will pause or end."""
         total = checkpoints.count_gradients(self.runs[name])
         done = saved.gradients if (saved := self.find_checkpoint(name)) else 0
@@ -172,7 +172,7 @@ class Catalogue:
         """Return the time for what is left of a run, corrected by how long finished runs took against estimates."""
         run = self.runs[name]
         slowness = self._slowness(run.paper, run.device, run.runtime.threads, bool(run.decoding_seconds(1)))
-        first, last = self.find_stretch(name)
+        first, last = self.find_remaining_range(name)
         return max(0.0, last - first) * run.estimate().seconds * slowness + START_UP_SECONDS
 
     def _measure_slowness(self, paper: str, device: str, threads: int, decodes: bool) -> float:

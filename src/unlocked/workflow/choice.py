@@ -107,7 +107,7 @@ def _read_accuracies(catalogue: Catalogue, names: Sequence[str]) -> dict[str, fl
 
 
 def _choose_for_study(setup: Setup, study: Study, at_once: int) -> Choice:
-    """Return the trials and the chosen runs that are due. The cost includes the runs that are yet to be chosen."""
+    """Return the trials and the chosen runs that are still to train. The cost includes the runs that are yet to be chosen."""
     catalogue = setup.catalogue
     wanted = [*study.trials, *list_chosen_runs(setup)]
     waiting = _drop_done(setup, (), {*wanted})
@@ -185,8 +185,8 @@ def _drop_done(setup: Setup, scope: Sequence[Item], wanted: set[str]) -> list[st
     catalogue = setup.catalogue
     done = set(filter(catalogue.is_valid, wanted))
     done |= _list_packed(setup, scope, wanted - done)
-    stretches = {name: catalogue.find_stretch(name) for name in wanted - done}
-    return [name for name, (first, last) in stretches.items() if first < last]
+    ranges = {name: catalogue.find_remaining_range(name) for name in wanted - done}
+    return [name for name, (first, last) in ranges.items() if first < last]
 
 
 def _list_packed(setup: Setup, scope: Sequence[Item], names: set[str]) -> set[str]:

@@ -93,7 +93,7 @@ class Progress:
 
     def _read_training(self, job: Any, is_followed: bool) -> None:
         lines = _read_log(job)
-        first, last = self.setup.catalogue.find_stretch(self.runs[job])
+        first, last = self.setup.catalogue.find_remaining_range(self.runs[job])
         for line in lines[self.lines_read[job] :]:
             if step := STEP.match(line):
                 share = int(step["done"]) / max(1, int(step["total"]))

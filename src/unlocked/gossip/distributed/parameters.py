@@ -178,7 +178,7 @@ class ModelVectors(Vectors):
         return start
 
     def _bind(self) -> None:
-        """Start to follow the model, which has the values in `read`."""
+        """Reset the tracking of changes to the model, whose parameters must equal `read`."""
         self.m = self.read  # saves memory: the optimiser has its own momentum buffer
         self._x_pieces = self.pieces(self.x)
         self._read_pieces = self.pieces(self.read)

@@ -48,6 +48,8 @@ PAPER = Paper(
     venue="NeurIPS 2023",
     kinds=tuple(KINDS.values()),
     kind_of=kind_of,
+    address="https://arxiv.org/abs/2306.08289",
+    headline="acid_table_4 published=93.08",
     tabulates_other_runs=True,
     data=("cifar10", "imagenet"),
     source="Nabli et al., NeurIPS 2023, read from a machine transcript (OCR) of the PDF",

@@ -56,6 +56,8 @@ PAPER = Paper(
     venue="ICML 2023",
     kinds=KINDS,
     kind_of=kind_of,
+    address="https://arxiv.org/abs/2306.06968",
+    headline="forward_gradient_table_3 published=92.0",
     momentum_key="buffers",
     data=("cifar10", *OTHER_DATA),
     source="Fournier et al., ICML 2023 (arXiv 2306.06968v1)",

@@ -74,7 +74,7 @@ def read_headers(contents: Iterable[bytes]) -> Iterable[Image.Image]:
             yield open_image(io.BytesIO(content))
 
 
-def is_deep(image: Image.Image) -> bool:
+def has_high_bit_depth(image: Image.Image) -> bool:
     """Return whether an image has grey values of more than 8 bits."""
     return image.mode[0] in "IF"
 
@@ -86,7 +86,7 @@ def choose_window(images: Iterable[Image.Image]) -> Window:
     12 or more bits that they use; for other numbers, at least 1.
     """
     extremes = []
-    for image in filter(is_deep, images):
+    for image in filter(has_high_bit_depth, images):
         with suppress(OSError, SyntaxError):  # damaged pixels
             values = _read_values(image)
             extremes += [values.min().item(), values.max().item()]
@@ -103,7 +103,7 @@ def choose_window(images: Iterable[Image.Image]) -> Window:
 def is_blanked(image: Image.Image, window: Window) -> bool:
     """Return whether an image that was just opened is nearly blank because of its transparency or its depth."""
     has_16_bits = ";16" in str(getattr(image, "tile", ""))  # of colours, Pillow reads only the upper 8
-    if not (has_16_bits or is_deep(image) or _is_transparent(image)):
+    if not (has_16_bits or has_high_bit_depth(image) or _is_transparent(image)):
         return False
     with suppress(OSError, SyntaxError):
         pixels = np.asarray(decode_to_8_bits(image, window=window))
@@ -165,7 +165,7 @@ def _read_values(image: Image.Image) -> np.ndarray:
 
 def _in_eight_bits(image: Image.Image, window: Window) -> Image.Image:
     """Map a window of deep grey values to 8 bits. Without one, it is all 16 bits, or else the image's own range."""
-    if not is_deep(image):
+    if not has_high_bit_depth(image):
         return image
     values = _read_values(image)
     if window is None and (image.mode.startswith("I;16") or (image.mode == "I" and image.format in ("PNG", "PPM"))):

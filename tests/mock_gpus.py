@@ -1,4 +1,4 @@
-"""Two pretended GPUs, with which tests check where tensors are, on machines that have none.
+"""Two mock GPUs, with which tests check where tensors are, on machines that have none.
 
 Everything is computed on the CPU. The memory of a tensor remembers which GPU it was put on, and operations fail where
 CUDA's would: with tensors or generators of two devices, in conversions to NumPy, and in BatchNorm with misaligned
@@ -136,7 +136,7 @@ def functions_of_cuda(used):
 
     constants = {"is_available": True, "device_count": 2, "get_device_capability": (8, 0), "synchronize": None}
     constants |= {"memory_allocated": 0, "max_memory_allocated": 0, "get_rng_state": None, "set_rng_state": None}
-    constants |= {"get_device_properties": SimpleNamespace(name="pretended", total_memory=40 * 10**9)}
+    constants |= {"get_device_properties": SimpleNamespace(name="mock", total_memory=40 * 10**9)}
     constants |= {"is_bf16_supported": True, "stream": contextlib.nullcontext(), "is_current_stream_capturing": False}
     constants |= {"device": contextlib.nullcontext(), "mem_get_info": (40 * 10**9, 40 * 10**9)}
     constants |= dict.fromkeys(("Stream", "Event", "current_stream"), mock.Mock())
@@ -148,8 +148,8 @@ def functions_of_cuda(used):
 
 
 @contextlib.contextmanager
-def pretended_gpus():
-    """Pretend two GPUs in this thread, in new threads and in a run's workers; yields the numbers of those in use."""
+def mock_gpus():
+    """Mock two GPUs in this thread, in new threads and in a run's workers; yields the numbers of those in use."""
     used = set()
     run = threading.Thread.run
 
@@ -171,5 +171,5 @@ def pretended_gpus():
 
 
 def worker_main(*arguments):
-    with pretended_gpus():
+    with mock_gpus():
         WORKER_MAIN(*arguments)
