@@ -137,7 +137,7 @@ def test_a_command_of_the_page_fills_its_cell(tmp_path: Path, monkeypatch: pytes
 
 def test_claims_and_their_evidence_link_both_ways(page: str, read: Reader) -> None:
     names = [name for name in read.values("id", "details") if re.fullmatch(r"claim-\w+|\w+_\w+", name)]
-    links = {name: re.findall(r'href="#((?:claim-)?\w+)"', section(page, name)) for name in names}
+    links = {name: re.findall(r'href="#(claim-\w+|\w+_\w+)"', section(page, name)) for name in names}
     forth = {(name, item) for name in links if name.startswith("claim-") for item in links[name]}
     back = {(claim, name) for name in links for claim in links[name] if claim.startswith("claim-")}
     assert ("claim-A7", "acid_small_images") in forth

@@ -22,4 +22,4 @@ class Relay:
         raise NotImplementedError
 
     def complete(self, inputs: Tensor, labels: Any, gradients: Tensors, coefficients: Tensors) -> None:
-        """Hook after the estimates of all blocks are computed. It may change `gradients` and `coefficients` in place."""
+        """Hook after all blocks have their estimates. It may change `gradients` and `coefficients` in place."""

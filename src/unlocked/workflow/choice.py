@@ -107,7 +107,7 @@ def _read_accuracies(catalogue: Catalogue, names: Sequence[str]) -> dict[str, fl
 
 
 def _choose_for_study(setup: Setup, study: Study, at_once: int) -> Choice:
-    """Return the trials and the chosen runs that are still to train. The cost includes the runs that are yet to be chosen."""
+    """Return a study's untrained trials and chosen runs. The estimate also counts runs that await the tuning."""
     catalogue = setup.catalogue
     wanted = [*study.trials, *list_chosen_runs(setup)]
     waiting = _drop_done(setup, (), {*wanted})
