@@ -112,17 +112,11 @@ def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
 
 
 def test_tables_open() -> None:
-    """Stored tables of runs can be read, and so can a shipped table without its JSON file.
-
-    Runs that were stored without a group are given one.
-    """
+    """Runs that were stored without a group are given one."""
     for release in ("0.1.0", "844e00d"):
         runs = sources.read_runs(STORED / release / "figures" / "reduced" / "runs.csv")
         assert list(runs) == list(sources.COLUMNS)
         assert runs["group"].notna().all()
-    shown = sources._read_description(STORED / "0.1.0" / "figures" / "reduced" / "acid" / "table_1", "table")
-    assert shown["table"].columns[0] == "method"
-    assert shown["table"].rows[-1] == ("ring, n = 64", "207.67", "207.67", "14.30")
 
 
 def test_a_pack_and_a_checkpoint_of_format_3_travel(tmp_path):

@@ -346,7 +346,7 @@ class Sources:
     def read_built(self, item: Item) -> dict[str, Any] | None:
         """Return an item's title, caption, facts, and its picture or table; None if it has not been built."""
         stem = self.find_stem(item)
-        if not all(stem.with_suffix(f".{suffix}").is_file() for suffix in item.suffixes if suffix != "json"):
+        if not all(stem.with_suffix(f".{suffix}").is_file() for suffix in item.suffixes):
             return None
         return {"picture": None, "table": None} | _read_description(stem, item.config.kind)
 
@@ -392,8 +392,6 @@ def _read_description(stem: Path, kind: str) -> dict[str, Any]:
     """Read an item's JSON file. Pictures are PNG files, because an SVG needs fonts that readers may not have."""
     path = stem.with_suffix(".json")
     try:
-        if not path.is_file():
-            return migrations.read_item_of_0_1_0(stem, kind)
         about = json.loads(path.read_text(encoding="utf-8"))
         shown = {key: about[key] for key in ("title", "caption", "facts")}
         if kind == "table":

@@ -20,7 +20,6 @@ from unlocked.planning import config
 from unlocked.planning.migrations import check_format
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import setting
-lazy from unlocked.items.table import Table
 
 METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
 # Settings whose results changed after the time when a fingerprint was made of whole files.
@@ -204,19 +203,3 @@ def upgrade_table(rows: pd.DataFrame, where: Path, **missing: Any) -> pd.DataFra
     """Return a stored table with the columns `missing` (name=value) added where the table does not have them."""
     check_format({"format": int(max(rows.get("format", [1]), default=1))}, where)
     return rows.assign(**{name: value for name, value in missing.items() if name not in rows})
-
-
-def read_item_of_0_1_0(stem: Path, kind: str) -> dict[str, Any]:
-    """Read the figure or table of an item that release 0.1.0 wrote, which has no `<stem>.json`.
-
-    A figure's size comes from its PNG file, a table's contents from its Markdown file.
-    """
-    if kind == "figure":
-        head = (path := stem.with_suffix(".png")).read_bytes()[16:24]
-        # The file has 200 dots per inch; reports show 120 pixels per inch.
-        width, height = (round(0.6 * int.from_bytes(head[at : at + 4], "big")) for at in (0, 4))
-        return {"picture": {"path": path, "width": width, "height": height}, "table": None}
-    lines = stem.with_suffix(".md").read_text(encoding="utf-8").splitlines()
-    columns, _, *rows = (tuple(map(str.strip, line.strip("|").split("|"))) for line in lines if line[:1] == "|")
-    notes = tuple(line for line in lines if line and line[0] not in "|*")
-    return {"picture": None, "table": Table(columns, tuple(rows), (False,) * len(columns), notes).narrow()}

@@ -35,7 +35,7 @@ class Predsim(nn.Module):
         return scores
 
     def loss(self, features: Tensor, scores: Tensor, labels: Any, prediction: Tensor) -> Tensor:
-        """Return the predsim loss ().
+        """Return the predsim loss, a scalar.
 
         Args:
             features: The block's outputs, (N, ...).

@@ -230,7 +230,7 @@ def test_divergence_is_a_result(tmp_path: Path) -> None:
         ({"guess": "global", "mode": "forward_mode"}, "is no setting of Backpropagation"),
         ({"guess": "global", "space": "weight"}, "is no setting of Backpropagation"),
         ({"guess": "local", "tangents": 3}, "is no setting of HeadGuess"),
-        ({"span": True, "space": "weight"}, "span = True: needs space = activity"),
+        ({"span": True, "space": "weight"}, "needs space = activity"),
         ({"span": True, "averaged": True}, "span = True: needs averaged = false"),
         ({"span": True, "target": "local"}, "is no setting of LocalLearning"),
         ({"target": "intermediate", "guess": "global"}, "requires target = 'global', not"),

@@ -32,11 +32,6 @@ def list_colour_shades(method: str, count: int) -> list[Any]:
     return [colors(part) for part in np.linspace(1, 0.4, count)[::-1]]
 
 
-def color_of_size(workers: int) -> str:
-    """Return the colour of a number of workers in figures that compare several; the same in all of them."""
-    return {16: style.ORANGE, 64: style.PURPLE, 4: style.BLUE, 8: style.RED, 32: style.GREEN}.get(workers, style.SKY)
-
-
 def name_method(method: str, rate: float | None = None) -> str:
     """Return a method's name, with the communication rate if that is not 1: `A²CiD², twice the communication`."""
     times = "" if rate is None or pd.isna(rate) else TIMES.get(rate, f"{rate:g} ×")
@@ -85,15 +80,6 @@ def look_up_reference(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str]
     keys = [*same, "seed"]
     references = runs[chosen & ~runs["diverged"]].set_index(keys)[[*names]]
     return runs[keys].join(references, on=keys)[[*names]]
-
-
-def has_lower_learning_rate(runs: pd.DataFrame, chosen: pd.Series, same: Sequence[str]) -> pd.Series:
-    """Return for each run whether its learning rate is below that of its reference runs.
-
-    These are the `chosen` runs, including diverged ones, with the same values in the columns `same`.
-    """
-    rates = runs[chosen].groupby(list(same))["optim.lr"].min().rename("known")
-    return runs["optim.lr"] < runs[list(same)].join(rates, on=list(same))["known"]
 
 
 TITLES: dict[str, Callable[[Any], str]] = {  # how a row's label shows the value of a setting
