@@ -73,6 +73,7 @@ def plan_call(words, folder):
     shutil.copytree(ROOT / "examples", folder / "examples")
     for plugin in (ROOT / "examples").glob("my_*.py"):
         shutil.copy(plugin, folder)
+    (folder / "mine.csv").write_text(*blocks(ROOT / "docs" / "sheets.md", "csv"))
     for number in range(400):
         path = folder / "data" / "pets" / f"class{number % 2}" / f"{number}.png"
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -136,8 +137,10 @@ def test_links_and_snippets(page: Path) -> None:
             assert (ROOT / word).exists(), word
 
 
-def test_the_readme_links_every_page() -> None:
-    assert all(f"(docs/{page.name})" in README for page in PAGES[2:] if page.name != "index.md")
+def test_the_index_links_every_page() -> None:
+    index = (ROOT / "docs" / "index.md").read_text()
+    assert "(docs/index.md)" in README
+    assert all(f"({page.name})" in index for page in PAGES[2:] if page.name != "index.md")
 
 
 def test_the_readme_trains_with_forward_gradients() -> None:

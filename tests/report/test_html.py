@@ -88,7 +88,7 @@ def test_the_page_begins_with_the_papers_own_setting(read: Reader) -> None:
 
 
 def test_a_claim_and_the_cells_that_decide_it_link_both_ways(page: str) -> None:
-    values = dict(re.findall(r'(?s)<details id="(\w+_table_\d+-[^"]*)">(.*?)</details>', page))
+    values = dict(re.findall(r'(?s)<details id="(\w+_\d+-[^"]*)">(.*?)</details>', page))
     back = {(claim, name) for name, text in values.items() for claim in re.findall(r'href="#(claim-\w+)"', text)}
     claims = re.findall(r' id="(claim-\w+)"', page)
     forth = {(claim, name) for claim in claims for name in re.findall(r'href="#(\w+-[\d.-]+)"', section(page, claim))}

@@ -180,7 +180,6 @@ def test_hours_keep_their_order_and_go_on(results, pretend):
     plan = read_plan("paper")
     everything = choose(plan, results, hours=1e6, again=True, at_once=100).runs
     assert {*everything} >= {name for name, run in plan.default_runs.items() if run.get("data.name") == "cifar10"}
-    seconds = {name: plan.possible_runs[name].estimate().seconds for name in everything}
     of_claims = {
         name for claim in plan.claims.values() if claim.config.main for cell in claim.cells for name in cell.possible
     }
@@ -188,7 +187,7 @@ def test_hours_keep_their_order_and_go_on(results, pretend):
     seeds = [plan.possible_runs[name].seed for name in everything if name in of_cells]
     assert seeds == sorted(seeds)
     today = choose(plan, results, hours=30, at_once=2, cells="forward_gradient").runs
-    hours = sorted(seconds[name] / 3600 for name in today)
+    hours = sorted(seconds / 3600 for seconds in today.values())
     assert sum(hours[:-2]) < 60 <= sum(hours) + 0.01  # only the last run of each core passes the deadline
     for name in today:
         pretend(plan.possible_runs[name])
