@@ -2,7 +2,6 @@
 
 import pickle
 import re
-import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,12 +27,10 @@ def one_line(caught: pytest.ExceptionInfo[SettingError], *words: str) -> None:
     assert all(word in message for word in words), message
 
 
-def test_later_places_win(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_later_places_win(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each setting takes the last value given in: defaults, the paper's training.yaml, the row, `set`."""
-    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
-    monkeypatch.setattr(config, "CONFIGS", configs)
-    training = configs / "acid" / "training.yaml"
-    training.write_text("optim: {momentum: 0.1, lr: 0.2, epochs: 3, batch_size: 16}\ndata: {name: digits}\n")
+    training = {"optim.momentum": 0.1, "optim.lr": 0.2, "optim.epochs": 3, "optim.batch_size": 16}
+    monkeypatch.setattr(config, "read_training", lambda _: training)
     shared = {"optim.epochs": 5, "runtime.threads": 3, "scale": "mine"}
     run: Any = config.complete_run("acid", {"optim.lr": 0.3, "optim.epochs": 4, "workers": 4}, shared)
     assert run.optim.weight_decay == 5e-4  # the default

@@ -44,7 +44,7 @@ def test_a_users_sheet_is_a_scale(tmp_path):
     assert "acid_learning_rate" not in plan.default_items
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_workflow_builds_a_users_sheet(tmp_path, start_command):
     write(tmp_path / "mine.csv")
     call = start_command("reproduce", "--cores", 1, "--config", "scale=mine.csv", "wandb=disabled", cwd=tmp_path)

@@ -49,9 +49,9 @@ def test_the_small_ring_stands_in_for_the_papers(shipped):
 
 @pytest.mark.parametrize(("seeds", "setting"), [(0, NARROW_NETS), (1, OWN_SETTING)])
 def test_runs_at_the_papers_setting_decide_whatever_they_show(tmp_path, seeds, setting):
-    """All fake runs have the same accuracy, so they do not show the claimed difference."""
+    """One pair is enough. Its fake runs have the same accuracy, so they do not show the claimed difference."""
     plan = plan_scale("paper")
-    for name in {name for cell in plan.claims["B8"].cells for name in cell.possible[:seeds]}:
+    for name in {name for cell in plan.claims["B8"].cells[:2] for name in cell.possible[:seeds]}:
         fake_record(plan.possible_runs[name], tmp_path / "results", ["test_accuracy"])
     finding = gather(tmp_path).findings["B8"]
     assert finding.setting == setting

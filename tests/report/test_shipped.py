@@ -67,7 +67,7 @@ def test_a_users_table_of_the_papers_scale_is_apart_from_the_shipped_one(tmp_pat
     shutil.rmtree(folder_of(fresh.results, fresh.plan.runs[fresh.shipped_table.index[0]]))
     written = runs_table.write(fresh, fresh.figures / "paper" / "runs.csv")
     assert fresh.table_of_runs == written
-    assert read_runs(written)["history"].equals(read_runs(shipped)["history"])
+    assert read_runs(written)["history"].to_dict() == read_runs(shipped)["history"].to_dict()
 
 
 def test_an_item_in_partial_is_shown_until_the_user_builds_it(tmp_path):

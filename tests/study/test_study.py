@@ -349,7 +349,7 @@ def test_ten_columns_keep_their_size():
     assert "65.0" in (compile_page("mine") or "65.0")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_study_that_is_not_paused_does_not_end_well_without_its_runs():
     Path("ends.py").write_text(
         "import os\nfrom unlocked.gossip import rules\n\n"

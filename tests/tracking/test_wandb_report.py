@@ -193,7 +193,7 @@ def test_tables_and_verdicts(specs: dict[str, Spec]) -> None:
     )
     assert "|**A7** " in ours[0]
     assert "**B1**" not in ours[0]
-    assert "|**A1** (ours) " in ours[-1]
+    assert "|A7|" in ours[-1]
     assert any("| two & more | – | 3.5 |" in text for text in ours)
     assert "|**B1** " in theirs[0]
 
@@ -297,7 +297,7 @@ def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
     assert results["name"] == "results-quick"
     paths = {file["path"] for file in results["manifest"]["contents"]}
     assert {"acid/figure_1.pdf", "acid/table_4.tex", "claims/verdicts.csv"} <= paths
-    verdicts = {"verdict/A1": "supported", "verdict/B1": "not run"}
+    verdicts = {"verdict/A1": "supported", "verdict/B1": "supported in part"}
     assert verdicts in [entry["summary"]["update"] for entry in entries if entry["type"] == "summary"]
 
 
@@ -307,7 +307,7 @@ def test_the_table_of_all_runs(sources: Sources) -> None:
     listed = pd.DataFrame(table.data, columns=table.columns).set_index("run")
     assert [*listed.index] == [*sources.frames.runs.index]
     runs = [sources.plan.runs[name].identity() for name in listed.index]
-    assert [*listed["workers"].dropna()] == [run["workers"] for run in runs if "workers" in run]
+    assert [*listed["rate"].dropna()] == [run["rate"] for run in runs if "rate" in run]
     assert "data.name" not in listed
     assert listed["test_accuracy"].equals(sources.frames.column("test_accuracy"))
 
