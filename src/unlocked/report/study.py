@@ -7,6 +7,7 @@ from typing import Any
 import pandas as pd
 from tabulate import tabulate
 
+from unlocked._utils.units import plural
 from unlocked.analysis.inference import Effect, summarise
 from unlocked.items.copies import find_other_copies
 from unlocked.items.frames import Frames
@@ -159,8 +160,8 @@ class Results:
         study = self.study
         cells = {(arm.method, arm.column): self._format_cells(arm) for arm in study.arms}
         quantities = list(next(iter(cells.values())))
-        trials = self.numbers.groupby("method")["trials"].first()
-        labels = {name: f"{name}, {count} trials" if study.file.is_tuned else name for name, count in trials.items()}
+        trials = {row["method"]: plural(row["trials"], "trial") for row in self.numbers.to_dict("records")}
+        labels = {name: f"{name}, {count}" if study.file.is_tuned else name for name, count in trials.items()}
         if not study.varied:
             body = [[labels[method], *texts.values()] for (method, _), texts in cells.items()]
             return {"header": ["method", *quantities], "blocks": {"": body}}
