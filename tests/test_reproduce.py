@@ -167,6 +167,7 @@ def test_a_gpu_that_the_lock_cannot_serve_is_named_before_the_installation(
     (tmp_path / "nvidia-smi").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(reproduce, "STAMP", tmp_path / "none")
+    monkeypatch.setattr(reproduce, "VENV", tmp_path / ".venv")
     monkeypatch.setattr(reproduce, "_OLDEST_GPU", (7, 5))
     monkeypatch.setattr(reproduce, "_create_venv", lambda: sys.exit("installs"))
     with pytest.raises(SystemExit, match=told):

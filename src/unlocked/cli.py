@@ -7,6 +7,7 @@ so that `--help` is fast, and so that `reproduce.py` can import this module befo
 import argparse
 import atexit
 import json
+import logging
 import os
 import subprocess
 import sys
@@ -215,9 +216,9 @@ def reproduce(arguments: argparse.Namespace) -> None:
 
 def study(arguments: argparse.Namespace) -> None:
     """Compare your methods as a file describes it: tune, train, and write a table and figures."""
-    is_brief = {"-n", "--dry-run", "--dryrun"} & {*arguments.words} and "log=full" not in arguments.words
-    quiet = ["--quiet", "all"] if is_brief else []  # the notes have the runs and their time
-    run_snakemake([*arguments.words, *quiet, "--config", f"study={arguments.file}"])
+    if {"-n", "--dry-run", "--dryrun"} & {*arguments.words} and "log=full" not in arguments.words:
+        logging.disable(logging.INFO)  # Snakemake's list of jobs would bury the line with the runs and their time
+    run_snakemake([*arguments.words, "--config", f"study={arguments.file}"])
 
 
 def cells(arguments: argparse.Namespace) -> None:

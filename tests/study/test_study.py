@@ -206,6 +206,14 @@ def test_any_state_of_a_study_is_drawn_and_reported(finished):
 
 
 @pytest.mark.slow
+def test_a_dry_run_says_the_runs_in_a_few_lines():
+    set_up(GOSSIP)
+    done = call("mine.yaml", "-n")
+    assert len((done.stdout + done.stderr).splitlines()) <= 5
+    assert re.search(r"\b6 runs to tune and 6 to compare", done.stderr)
+
+
+@pytest.mark.slow
 def test_a_failed_upload_costs_no_table(monkeypatch):
     monkeypatch.setenv("HOME", str(Path.cwd()))
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
