@@ -19,6 +19,11 @@ class TableCell:
     possible: tuple[str, ...] = ()  # ids of all runs that can be asked for, also those that the scale leaves out
     refusal: str = ""  # why there are none, if the scale's settings do not allow the experiment
 
+    @property
+    def printed(self) -> str:
+        """The value with its deviation, as the paper prints it."""
+        return " ± ".join(filter(None, (self.value, self.deviation)))
+
 
 def matches(settings: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
     """Return whether settings have the `wanted` values. A list has alternatives; None stands for a missing setting."""

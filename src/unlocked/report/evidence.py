@@ -12,7 +12,6 @@ from typing import Any
 from unlocked._utils import paths
 from unlocked._utils.units import format_fraction, join_words, plural
 from unlocked.analysis import claims
-from unlocked.items.cell import TableCell
 from unlocked.items.frames import Frames
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -131,16 +130,12 @@ class EvidenceTable:
         claims: dict[tuple[str, str], dict[str, None]] = {}
         for name, finding in self.findings.items():
             for cell in (cell for one in finding.comparisons for pair in one.printed_pairs for cell in pair):
-                claims.setdefault((f"{finding.claim.config.paper}_{cell.item}", format_printed(cell)), {})[name] = None
+                claims.setdefault((f"{finding.claim.config.paper}_{cell.item}", cell.printed), {})[name] = None
         return {key: [*names] for key, names in claims.items()}
 
     def list_claims_in(self, item: str) -> list[str]:
         """Return the claims whose cells a table or figure shows."""
         return [name for name, finding in self.findings.items() if item in finding.shown_in]
-
-
-def format_printed(cell: TableCell) -> str:
-    return " ± ".join(filter(None, (cell.value, cell.deviation)))
 
 
 @functools.cache

@@ -22,7 +22,7 @@ from unlocked.planning.selection import Selected
 from unlocked.report import gallery, overview, templates
 from unlocked.report.accuracies import list_accuracy_cells
 from unlocked.report.cells import format_command
-from unlocked.report.evidence import describe_size, format_printed, gather_evidence, list_scales
+from unlocked.report.evidence import describe_size, gather_evidence, list_scales
 from unlocked.report.sources import Sources
 
 DOWNLOADS = {"CSV": ".csv", "PDF": ".pdf", "LaTeX": ".tex"}
@@ -96,9 +96,7 @@ def _list_published(name: str, scales: Sequence[Sources], asked_for: Sources) ->
             if any(run in sources.rows for run in cell.possible)
             or (any(sources is one for one in offered) and cell.possible)
         ]
-        by_value.setdefault(format_printed(cells[0]), []).append(
-            {"settings": selection.removeprefix(name), "ours": ours}
-        )
+        by_value.setdefault(cells[0].printed, []).append({"settings": selection.removeprefix(name), "ours": ours})
     return by_value
 
 

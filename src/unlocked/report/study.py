@@ -144,8 +144,7 @@ class Results:
         if len(file.methods) > 1:
             cells[f"difference to {file.baseline}"] = self._format_difference(arm, first)
         if file.published:
-            printed = (arm.published.value, arm.published.deviation) if arm.published else (NONE,)
-            cells["published accuracy (%)"] = " ± ".join(filter(None, printed))
+            cells["published accuracy (%)"] = arm.published.printed if arm.published else NONE
         cells |= {self._name_measure(measure): self._format_mean(arm, measure) for measure in others}
         chosen = arm.choose(self.accuracies)
         for key in file.tuned_settings:
