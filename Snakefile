@@ -58,9 +58,8 @@ onstart:
 
 
 onsuccess:
-    end_call()
-    show_results()
+    end_call(has_failed=False)
 
 
 onerror:
-    end_call()
+    end_call(has_failed=True)

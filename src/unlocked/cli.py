@@ -22,7 +22,7 @@ from typing import Any, NoReturn
 
 from unlocked import __version__
 from unlocked._utils import paths
-from unlocked._utils.console import say
+from unlocked._utils.console import LISTENERS, forward_notice, say, tell_workflow
 from unlocked.errors import (
     DataError,
     Interrupted,
@@ -187,18 +187,23 @@ def train(arguments: argparse.Namespace) -> None:
     """Train runs described in config files, or runs of the plan."""
     if arguments.deadline is not None and time.time() >= arguments.deadline:  # before the slow imports
         print("the deadline has passed: nothing is trained")
+        for name in arguments.runs or ():
+            tell_workflow(run=name, is_paused=True)
         return
     runs, items = select_runs(arguments)
     is_given = arguments.configs and arguments.scale != OPTIONS["--scale"]["default"]
     if is_given and (others := {run.scale for run in runs} - {arguments.scale}):
         raise SettingError("--scale", arguments.scale, f"is for runs of the plan; these files say {min(others)}")
     items |= {run.id: arguments.items for run in runs if arguments.items}
+    LISTENERS.add(forward_notice)
     with claim_card(runs) as placed:
         done = runner.train(placed, arguments.results, items, arguments.again, arguments.deadline)
     if (here := launcher.set_rank_variables()) is not None and here.rank:
         return  # only rank 0 reports
     may_pause = [run for run in runs if arguments.deadline or run.runtime.until]
     left = {run.id for run in may_pause if not integrity.is_valid(integrity.folder_of(arguments.results, run), run)}
+    for run in runs:
+        tell_workflow(run=run.id, is_paused=run.id in left)
     paused = f", {len(left)} left for the next call" if left else ""
     print(f"{len({*done} - left)} of {len(runs)} runs trained, {len(runs) - len({*done} | left)} already there{paused}")
 
@@ -251,6 +256,7 @@ def draw_item(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
             error.add_note(f"{name} was not drawn")
             raise
         print(*write_placeholder(plan.item(name), read_sources(arguments, arguments.names)), sep="\n")
+    tell_workflow(item=name)
 
 
 def runs(arguments: argparse.Namespace) -> None:
@@ -436,7 +442,9 @@ def run_command(action: Callable[[argparse.Namespace], int | None], parsed: argp
         return 1
     except Exception as error:
         code, line = format_error(error, parsed)
-        print(f"unlocked: {': '.join([*getattr(error, '__notes__', ()), line])}", file=sys.stderr)
+        line = ": ".join([*getattr(error, "__notes__", ()), line])
+        print(f"unlocked: {line}", file=sys.stderr)
+        tell_workflow(error=line)
         return code
 
 

@@ -172,9 +172,10 @@ def test_set_leaves_out_the_cells_that_it_contradicts() -> None:
 SNAKEMAKE = """
 import sys
 from unlocked.workflow import fork_server, progress
+from unlocked.workflow.check import plan_check
 from unlocked.workflow.choice import choose_work
 from unlocked.workflow.setup import read_setup
-choose_work(read_setup({"scale": "paper", "cells": "forward_gradient_figure_4"}), ["check"])
+plan_check({}, cores=2)
 setup = read_setup({"hours": 1})
 choose_work(setup)
 for item in setup.plan.items.values():

@@ -340,3 +340,19 @@ def test_the_gate_runs_the_test_command_of_the_readme() -> None:
     assert "python3 reproduce.py test" in (config.ROOT / "README.md").read_text()
     tiers = (config.ROOT / ".ci" / "run").read_text().splitlines()[-2:]
     assert tiers == ["python3 reproduce.py test", 'python3 reproduce.py test -m "not core and not long"']
+
+
+def test_the_flags_of_a_killed_call_skip_no_work(tmp_path):
+    """Without its hooks and with `--notemp`, a call leaves its flags as a kill would."""
+
+    def train(*words, settings=()):
+        done = flow.finish(flow.snakemake("acid_figure_1", *words, settings=(*USUAL, *settings)), tmp_path)
+        assert done.returncode == 0, done.stderr
+        return done
+
+    little = f"set={TINY.replace('epochs=1', 'epochs=3')}"
+    train("--no-hooks", "--notemp", settings=(little, "until=1"))
+    assert list(tmp_path.glob(".snakemake/flags/*/quick/acid/*"))
+    train(settings=(little, "hours=1"))
+    assert {*record.load_all(tmp_path / "results")["status"]} == {"completed"}
+    assert not list(tmp_path.glob(".snakemake/flags/*/quick/*/*"))

@@ -1,39 +1,25 @@
 """The check against the published curves of forward gradients (docs/check.md)."""
 
-# A workflow that imports this one chooses the settings itself, and may have a rule of this name.
-if Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile":
-
-    rule compare_curves:
-        """Measure how far the start of a run at the paper's setting is from the published curves, and draw both."""
-        input:
-            lambda w: list_run_targets(name for cell in get_choice().cells for name in cell.runs),
-        output:
-            picture=f"{RESULTS}/paper/check.png",
-            distances=f"{RESULTS}/paper/check.txt",
-            verdict=f"{CALL_FOLDER}/check.verdict",
-        log:
-            f"{RESULTS}/paper/logs/compare_curves.log",
-        localrule: True
-        conda:
-            "../../environment.yml"
-        params:
-            cells=lambda w: read_check_setup().settings.cells,
-            options=lambda w: read_check_setup().format_options(without=["until"]),
-        script:
-            "../scripts/compare_curves.py"
+if IS_MAIN_SNAKEFILE:  # a workflow that imports this one may have a rule of this name
 
     rule check:
-        """Show the distances, and fail if the run differs. The picture is another rule's, so that it stays then."""
+        """Train the start of a run at the paper's setting, draw it on the published curves, and fail if they differ."""
         input:
-            distances=rules.compare_curves.output.distances,
-            verdict=rules.compare_curves.output.verdict,
-        output:
-            touch(f"{CALL_FOLDER}/check.passed"),
+            lambda w: [ancient(f"{CHECKED}/{name}.json") for name in {run.data_set.name for run in get_check().runs}],
         log:
-            f"{RESULTS}/paper/logs/check.log",
-        localrule: True
+            errors=f"{RESULTS}/paper/logs/check.log",
+            distances=DISTANCES,
         conda:
             "../../environment.yml"
+        threads: lambda w: max(get_check().choice.threads, estimate_job(get_check().runs).threads)
+        resources:
+            mem_mb=lambda w, attempt: estimate_job(get_check().runs, attempt).mem_mb,
+            runtime=lambda w, attempt: estimate_job(get_check().runs, attempt).runtime,
+            gpu=lambda w: estimate_job(get_check().runs).gpu or None,
+        params:
+            training=lambda w: get_check().format_training(STARTED),
+            comparison=lambda w: get_check().format_comparison(),
+            picture=f"{RESULTS}/paper/check.png",
         shell:
-            "cat {input.distances:q}\n"
-            "grep -qx agrees {input.verdict:q} || (echo 'unlocked: the run differs from the paper' > {log:q}; false)"
+            "python -m unlocked train {params.training} > {log.errors:q} 2>&1\n"
+            "python -m unlocked curves {params.comparison} --out {params.picture:q} > {log.distances:q} 2>> {log.errors:q}"

@@ -32,7 +32,7 @@ with errors_as_one_line():
     from unlocked.planning.shipped_files import OWN
     from unlocked.planning.resources import estimate_job
     from unlocked.store.catalogue import Catalogue
-    from unlocked.workflow.check import complete_check
+    from unlocked.workflow.check import plan_check
     from unlocked.workflow.choice import (
         GROUPS,
         can_use_threads,
@@ -51,10 +51,11 @@ SCALE = PLAN.scale.name
 DATA_ROOT = str(PLAN.runtime.get("data_root", "data"))
 # A folder for each root: when a parameter changes, Snakemake makes the file again but forgets the jobs that wait for it.
 CHECKED = RESULTS / ("data" if DATA_ROOT == "data" else f"data-{revision.digest(DATA_ROOT)}")
-STARTED = f"{time.time():.3f}"
+STARTED = time.time() if workflow.is_main_process else float(os.environ.get("UNLOCKED_STARTED", time.time()))
 OPTIONS = f"{SETUP.format_options()} --figures {shlex.quote(str(SETUP.figures))}"
-CALLS = f".snakemake/calls/{revision.digest(str(RESULTS), SCALE)}"
-CALL_FOLDER = f"{CALLS}/{STARTED}"  # for files that are of no use after this call
+FLAGS = f".snakemake/flags/{revision.digest(str(RESULTS), str(SETUP.figures))}/{SCALE}"
+DISTANCES = f"{RESULTS}/paper/check.txt"
+IS_MAIN_SNAKEFILE = Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile"
 WAITING = list_waiting(SETUP) if workflow.is_main_process else set()
 TRAIN = workflow.modifier.modify_rulename("train")  # a workflow that imports this one can rename it
 
@@ -79,28 +80,26 @@ def is_on_cluster():
     return not (workflow.is_main_process and workflow.local_exec) or bool(workflow.dryrun and workflow.nodes)
 
 
+def count_cores():
+    return min(workflow.resource_settings.cores or 1, os.cpu_count())
+
+
 def is_check():
-    return (
-        "check" in workflow.dag_settings.targets and paths.ROOT / "Snakefile" == Path(workflow.main_snakefile).resolve()
-    )
+    return IS_MAIN_SNAKEFILE and "check" in workflow.dag_settings.targets
 
 
 @cache
-def read_check_setup():
-    """Return the setup of the target `check`, which has its own scale, and defaults for what it trains."""
+def get_check():
     with errors_as_one_line():
-        choose("scale", config.get("scale", "paper"), ["paper"])
-        return read_setup(complete_check(config, is_local=not is_on_cluster()))
-
-
-def get_setup():
-    return read_check_setup() if is_check() else SETUP
+        if len(workflow.dag_settings.targets) > 1:
+            raise SettingError("target", "check", "has settings of its own: build other targets in another call")
+        return plan_check(config, None if is_on_cluster() else count_cores())
 
 
 @cache
 def get_choice():
     """Return what this call trains and draws. Snakemake knows the targets once it has read the rules."""
-    return choose_for(get_setup())
+    return get_check().choice if is_check() else choose_for(SETUP)
 
 
 def choose_for(setup):
@@ -108,11 +107,20 @@ def choose_for(setup):
     cores = workflow.resource_settings.cores or 1
     at_once = max(1, cores // int(runtime.get("threads", 1)))
     if is_on_cluster():
-        at_once, cores = workflow.nodes or cores, 1
+        at_once = workflow.nodes or cores
     elif runtime.get("device", "cpu") != "cpu":
         at_once = min(at_once, workflow.global_resources.get("gpu").value or at_once)
+    targets = [*map(str, workflow.dag_settings.targets)]
     with errors_as_one_line():
-        return choose_work(setup, [*map(str, workflow.dag_settings.targets)], at_once, min(cores, os.cpu_count()))
+        return choose_work(setup, targets, at_once, 1 if is_on_cluster() else count_cores())
+
+
+def declare_flag(name):
+    """Return an output that is missing at the start of a call, for a job whose files cannot show that it is due.
+
+    A call that is killed leaves its flags behind. So a job that must run in every call has `STARTED` as a parameter.
+    """
+    return temp(touch(f"{FLAGS}/{name}"))
 
 
 # Training
@@ -122,39 +130,36 @@ def list_run_targets(names, choice=None):
     """Return the files that stand for runs: of those that the call trains, and of those that have a valid record.
 
     That is the record's summary, which `rule train` makes. A run that may pause has no summary yet, and one whose
-    record is outdated has one already, so these are asked for by a flag file of this call, which `rule advance` makes.
+    record is outdated has one already, so these are asked for by the flag of `rule advance`.
     """
-    setup = get_setup()
-    catalogue = setup.catalogue
-    kind = "check" if is_check() else "advance"
+    catalogue = SETUP.catalogue
     trained = (choice or get_choice()).runs
     targets = []
     for name in names:
-        folder = catalogue.folder(name)
-        if name in trained and (setup.pauses or (folder / "summary.json").is_file()):
-            targets.append(f"{CALL_FOLDER}/{kind}/{folder.relative_to(RESULTS)}")
-        elif name in trained or ((folder / "summary.json").is_file() and catalogue.is_valid(name)):
-            targets.append(str(folder / "summary.json"))
+        summary = catalogue.folder(name) / "summary.json"
+        if name in trained and (SETUP.pauses or summary.is_file()):
+            targets.append(f"{FLAGS}/{catalogue.runs[name].paper}/{name}")
+        elif name in trained or (summary.is_file() and catalogue.is_valid(name)):
+            targets.append(str(summary))
     return targets
 
 
-def get_job_setup(wildcards):
-    return read_check_setup() if wildcards.get("kind") == "check" else SETUP
-
-
 def get_run(wildcards):
-    runs = get_job_setup(wildcards).plan.possible_runs
+    runs = PLAN.possible_runs
     with errors_as_one_line():
         return runs.get(wildcards.run) or runs[choose("run", wildcards.run, runs)]
 
 
 def list_data(wildcards):
-    """Return the file of a run's data set. A restored run has none, or the making of it would start the run's job."""
-    if not (data := get_run(wildcards).data_set):
-        return []
-    path = CHECKED / f"{data.name}.json"
-    is_done = wildcards.run in SETUP.catalogue.recorded and not (wildcards.get("started") or is_forced(wildcards))
-    return [] if is_done and not path.exists() else [str(path)]
+    """Return the file of a run's data set, if it reads one."""
+    data = get_run(wildcards).data_set
+    return [ancient(f"{CHECKED}/{data.name}.json")] if data else []
+
+
+def list_data_unless_restored(wildcards):
+    """Return `list_data`. A restored run has no such file, or the making of it would start the run's job."""
+    is_done = wildcards.run in SETUP.catalogue.recorded and not is_forced(wildcards)
+    return [path for path in list_data(wildcards) if not is_done or os.path.exists(path)]
 
 
 @cache
@@ -165,7 +170,7 @@ def rank_runs():
 def count_shared_threads(wildcards):
     """Return the threads of a run that gets idle cores, or 0."""
     if workflow.is_main_process and get_choice().threads > 1:
-        return get_choice().threads if can_use_threads(get_job_setup(wildcards).plan, wildcards.run) else 0
+        return get_choice().threads if can_use_threads(PLAN, wildcards.run) else 0
     return 0
 
 
@@ -206,19 +211,19 @@ def list_forced():
 
 
 def is_forced(wildcards):
-    return not wildcards.get("started") and bool({"*", wildcards.run}.intersection(list_forced()))
+    return bool({"*", wildcards.run}.intersection(list_forced()))
 
 
-def format_job_options(wildcards):
+def format_job_options(wildcards, output):
     """Return the options of a training that differ between the jobs of a call."""
-    setup = get_job_setup(wildcards)
     run = get_run(wildcards)
+    is_advance = output[0].startswith(FLAGS)
     words = []
     if threads := count_shared_threads(wildcards):
         words.append(f"--runtime threads={threads}")
-    if setup.settings.hours and wildcards.get("started"):
-        words.append(f"--deadline {float(wildcards.started) + 3600 * setup.settings.hours}")
-    if is_forced(wildcards):
+    if is_advance and SETUP.settings.hours:
+        words.append(f"--deadline {STARTED + 3600 * SETUP.settings.hours}")
+    if not is_advance and is_forced(wildcards):
         words.append("--again")
     if threads or run.runtime.threads > 1 or run.runtime.device != "cpu":  # a fork can have neither threads nor a GPU
         words.append("--alone")
@@ -228,16 +233,16 @@ def format_job_options(wildcards):
 # Tables and figures
 
 
-def list_flag_files(item):
-    """Return the outputs of an item by which Snakemake knows that its files, which may be shipped, are not enough.
+def name_drawn_flag(item):
+    """Return the output of an item that is lost with Snakemake's memory of parameters; its other files may be shipped.
 
-    `drawn` is lost together with Snakemake's memory of parameters. `redraw` belongs to this call, so it is always missing:
-    an item with runs to train needs it, because missing inputs alone start no job. It takes the listing of `cells`.
+    It takes the listing of `cells`.
     """
-    flags = {"drawn": f".snakemake/drawn/{revision.digest(str(SETUP.figures))}/{SCALE}/{item.name}"}
-    if SETUP.is_limited or WAITING.intersection(list_own_runs(item)):
-        flags["redraw"] = f"{CALL_FOLDER}/{item.name}.txt"
-    return flags
+    return f".snakemake/drawn/{revision.digest(str(SETUP.figures))}/{SCALE}/{item.name}"
+
+
+def list_item_files(item):
+    return [*SETUP.list_files(item).values(), name_drawn_flag(item)]
 
 
 def list_outputs(target, wildcards=None):
@@ -249,7 +254,7 @@ def list_outputs(target, wildcards=None):
         drawn = [item for item in items if item.name in choice.items] or items  # each job says what is missing
     else:
         drawn = [item for item in items if item.name in choice.items]
-    files = [path for item in drawn for path in (*SETUP.list_files(item).values(), *list_flag_files(item).values())]
+    files = [path for item in drawn for path in list_item_files(item)]
     names = {name for item in items for name in item.possible_runs}
     return files + list_run_targets(name for name in choice.runs if name in names)
 
@@ -277,7 +282,7 @@ def records_of(name):
         runs = [run for run in list_own_runs(item) if run in trained or SETUP.catalogue.is_valid(run)]
         return {
             "records": [str(SETUP.catalogue.folder(run) / "summary.json") for run in runs],
-            "item": [*SETUP.list_files(item).values(), *list_flag_files(item).values()],
+            "item": list_item_files(item),
         }
 
     return unpack(list_inputs)
@@ -301,7 +306,7 @@ def format_cells(item, wildcards, output):
     if not selections:
         return "true"
     options = f"{SETUP.format_options(without=['until'])} --figures {shlex.quote(str(SETUP.figures))}"
-    return f"python -m unlocked cells {shlex.quote('; '.join(selections))} {options} > {output.redraw}"
+    return f"python -m unlocked cells {shlex.quote('; '.join(selections))} {options} > {output.drawn}"
 
 
 def declare_files(item):
@@ -316,7 +321,10 @@ def declare_files(item):
         subcategory=f"{kind}s",
         labels={"item": item.title, "kind": kind},
     )
-    return files | {name: touch(path) for name, path in list_flag_files(item).items()}
+    files["drawn"] = touch(name_drawn_flag(item))
+    if WAITING.intersection(list_own_runs(item)):  # missing inputs alone start no job
+        files["due"] = declare_flag(f"items/{item.name}")
+    return files
 
 
 def list_table_of_runs():

@@ -1,7 +1,7 @@
 """What a call does before its first job and after its last: it starts the helpers of jobs, and informs the user."""
 
 import atexit
-import shutil
+import logging
 import signal
 import tempfile
 import threading
@@ -16,7 +16,6 @@ from unlocked.store.integrity import closest_existing
 from unlocked.training.cards import SLOTS
 from unlocked.workflow import fork_server
 from unlocked.workflow.progress import Progress
-from unlocked.workflow.scheduler import allow_one_timer
 
 STATE = {}  # what lives as long as the call
 
@@ -34,27 +33,41 @@ def pause(stop, *arguments):
                 process.terminate()
 
 
+def lift_default_rate_limit():
+    """Spare a core: with any limit on the rate of jobs, each job adds a timer that never ends (snakemake#3744)."""
+    limit = workflow.scheduling_settings.max_jobs_per_timespan
+    if limit and (limit.max_jobs, limit.timespan) == (100, 1):
+        workflow.scheduler.job_rate_limiter = None
+
+
+def hide_job_list():
+    """Leave the terminal to the progress bar. Snakemake's log file stays complete."""
+    for handler in logging.getLogger("snakemake.logging").handlers:
+        if not isinstance(handler, logging.FileHandler):
+            handler.setLevel(logging.WARNING)
+
+
 def start_call():
-    setup = get_setup()
-    for folder in (setup.results, setup.figures):
+    for folder in (RESULTS, SETUP.figures):
         if not os.access(existing := closest_existing(folder), os.W_OK):
             sys.exit(f"unlocked: {existing} cannot be written: make it writable, or --config results=... figures=...")
-    if line := setup.explain_full_disk():
+    if line := SETUP.explain_full_disk():
         sys.exit(f"unlocked: {line}")
-    atexit.register(shutil.rmtree, CALL_FOLDER, ignore_errors=True)
-    allow_one_timer(workflow.scheduler)
+    lift_default_rate_limit()
     # Snakemake's handler takes a lock, and would wait for ever in the thread that holds it.
     stop = signal.getsignal(signal.SIGTERM)
     signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=pause, args=(stop, *arguments)).start())
-    if not workflow.deployment_settings.deployment_method:  # otherwise jobs have an environment of their own
-        fork_server.listen(setup.plan)
-    os.environ.update(UNLOCKED_FORCED=" ".join(list_forced()))
-    if setup.plan.runtime.get("device") == "cuda" and not is_on_cluster():
+    is_brief = IS_MAIN_SNAKEFILE and SETUP.settings.log == "brief" and not workflow.output_settings.verbose
+    if is_brief:
+        hide_job_list()
+    STATE["progress"] = Progress(get_choice(), SETUP.settings.hours, has_bar=is_brief and sys.stderr.isatty())
+    STATE["progress"].start(Path(".snakemake"))
+    os.environ.update(UNLOCKED_FORCED=" ".join(list_forced()), UNLOCKED_STARTED=str(STARTED))
+    if PLAN.runtime.get("device") == "cuda" and not is_on_cluster():
         STATE["slots"] = tempfile.TemporaryDirectory(prefix="unlocked-")
         os.environ[SLOTS] = STATE["slots"].name
-    is_ours = Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile"
-    is_brief = is_ours and setup.settings.log == "brief" and not workflow.output_settings.verbose
-    STATE["progress"] = Progress(workflow, setup, get_choice().runs, is_brief)
+    if not (workflow.deployment_settings.deployment_method or is_check()):  # otherwise no job could be a fork
+        fork_server.listen(PLAN)
     for line in get_choice().notes:
         say(line)
 
@@ -67,17 +80,28 @@ def show_dry_run():
             say(line)
 
 
-def end_call():
-    if progress := STATE.get("progress"):
-        progress.end()
+def end_call(has_failed):
+    """Say what was done. Then come the results, or why jobs failed."""
+    if not (progress := STATE.get("progress")):
+        return
+    progress.stop()
+    for name in (*progress.ended, *progress.drawn):  # Snakemake keeps the temporary files of its targets
+        for flag in Path(FLAGS).glob(f"*/{name}"):
+            flag.unlink(missing_ok=True)
+    progress.show_summary()
+    if is_check() and progress.ended:
+        print(Path(DISTANCES).read_text(encoding="utf-8"), end="")
+    if not has_failed:
+        show_results([PLAN.items[name] for name in progress.drawn])
+        return
+    for line in filter(None, progress.list_errors() or [SETUP.explain_full_disk()]):
+        say(line)
 
 
-def show_results():
+def show_results(drawn):
     """Print the cells that were asked for, or how many have a result, and where the files are."""
-    drawn = [PLAN.items[job.rule.name] for job in STATE["progress"].drawings] if STATE else []
     for item in drawn:
-        if listing := list_flag_files(item).get("redraw"):
-            print(Path(listing).read_text(encoding="utf-8"), end="")
+        print(Path(name_drawn_flag(item)).read_text(encoding="utf-8"), end="")
     if any(item.cells for item in drawn) and not SETUP.settings.cells:
         catalogue = Catalogue(PLAN, RESULTS, SETUP.figures)
         filled = [any(map(catalogue.has_result, one.cell.possible)) for one in select_cells(PLAN, "")]

@@ -25,6 +25,7 @@ for item in PLAN.items.values():
             title=verbatim(item.title),
             caption=verbatim(PLAN.caption(item)),
             sources=lambda w, item=item: SETUP.digest_item(item, WAITING),
+            call=STARTED if SETUP.is_limited else 0,
             options=lambda w, output: f"{OPTIONS} --pending" if SETUP.pauses else OPTIONS,
             list_cells=partial(format_cells, item),
         shell:

@@ -7,8 +7,10 @@ if PLAN.study:
         input:
             lambda w: list_run_targets(PLAN.study.trials),
         output:
-            touch(f"{CALL_FOLDER}/tuned"),
+            declare_flag("tuned"),
         localrule: True
+        params:
+            call=STARTED,
 
     rule study:
         """Write the table, the figures and the W&B report from the runs that are finished."""
@@ -20,7 +22,7 @@ if PLAN.study:
             *(update(f"{SETUP.figures}/table.{suffix}") for suffix in ("tex", "md", "csv")),
             curves=report(update(f"{SETUP.figures}/curves.png")),
             page=update(f"{SETUP.figures}/page.tex"),
-            redraw=touch(f"{CALL_FOLDER}/drawn"),  # of this call, because missing inputs alone start no job
+            drawn=declare_flag("drawn"),  # missing inputs alone start no job
         log:
             f"{RESULTS}/{SCALE}/logs/study-{revision.digest(str(SETUP.figures))}.log",
         localrule: True
@@ -28,6 +30,7 @@ if PLAN.study:
             "../../environment.yml"
         params:
             step="draw",
+            call=STARTED,
         script:
             "../scripts/draw_study.py"
 
@@ -36,7 +39,7 @@ if PLAN.study:
         input:
             rules.study.output,
         output:
-            touch(f"{CALL_FOLDER}/uploaded"),
+            declare_flag("uploaded"),
         log:
             f"{RESULTS}/{SCALE}/logs/upload-{revision.digest(str(SETUP.figures))}.log",
         params:

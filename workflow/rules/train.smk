@@ -8,7 +8,7 @@ resource_scopes:
 rule train:
     """Train a run, from its checkpoint if it has one. Does nothing if another workflow has trained it meanwhile."""
     input:
-        lambda w: [ancient(path) for path in list_data(w)],
+        list_data_unless_restored,
     output:
         update(f"{RESULTS}/{SCALE}/{{paper}}/{{run}}/summary.json"),  # an older one stays until the new one is complete
     log:
@@ -31,18 +31,20 @@ rule train:
     params:
         # As these take `output`, Snakemake does not train again when they change.
         srun=lambda w, output: f"srun --ntasks={get_run(w).processes}" if is_launched(w) else "",
-        settings=lambda w, output: get_job_setup(w).format_options(),
-        job=lambda w, output: format_job_options(w),
+        settings=lambda w, output: SETUP.format_options(),
+        job=format_job_options,
     shell:
         "{params.srun} python -m unlocked train --runs {wildcards.run} {params.settings} {params.job} > {log:q} 2>&1"
 
 
 use rule train as advance with:
     # Train a run until it pauses or ends, or in place of an outdated record.
+    input:
+        list_data,
     output:
-        touch(f"{CALLS}/{{started}}/{{kind}}/{{scale}}/{{paper}}/{{run}}"),
-    log:
-        f"{RESULTS}/{{scale}}/{{paper}}/logs/{{run}}.{{kind}}-{{started}}.log",
+        declare_flag("{paper}/{run}"),
+    params:
+        call=STARTED,
 
 
 if workflow.is_rule(TRAIN) and workflow.is_rule(name := workflow.modifier.modify_rulename("advance")):

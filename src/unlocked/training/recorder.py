@@ -18,12 +18,13 @@ from typing import Any
 import pandas as pd
 import torch
 
+from unlocked._utils.console import tell_workflow
 from unlocked.analysis.curve_check import Commentary, is_published
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store import images, provenance, record
-from unlocked.store.checkpoints import describe_progress
+from unlocked.store.checkpoints import describe_progress, find_pause
 from unlocked.tracking.logger import Mirror
 lazy from unlocked.vision.data import Dataset
 
@@ -149,7 +150,7 @@ class Recorder:
         """Record an evaluation. Metrics of single workers or blocks are sequences in the order of their index."""
         self._add(measured, is_evaluated=True)
         if warning := _compare_with_guessing(self.rows, self.run, fewest=1 if measured.step >= self.total else 2):
-            print(f"{self.folder.name} does not learn: {warning}", flush=True)
+            self._remark(f"does not learn: {warning}")
 
     def log_recent(self, measured: Measurement) -> None:
         """Record a measurement of the latest training batches."""
@@ -161,8 +162,22 @@ class Recorder:
         self._mirror_rows()
         text = " ".join(f"{row['metric']}={row['value']:.4g}" for row in rows if row["index"] < 0)
         print(f"{self.folder.name} {measured.step}/{self.total} {text}", flush=True)
+        self._tell_progress(measured)
         for line in self._commentary.list_lines(self.rows, is_evaluated) if self._commentary else ():
-            print(f"{self.folder.name} {line}", flush=True)
+            self._remark(line)
+
+    def _tell_progress(self, measured: Measurement) -> None:
+        name = self.folder.name
+        gradients = max(1, (find_pause(self.run) or self.total) - self._leg_start)
+        seconds = self.run.estimate().seconds * gradients / max(1, self.total)
+        tell_workflow(run=name, share=(measured.step - self._leg_start) / gradients, seconds=seconds)
+        if (accuracy := measured.metrics.get("test_accuracy")) is not None:
+            share = measured.step / max(1, self.total)
+            tell_workflow(run=name, remark=f"has a test accuracy of {accuracy:.1%} after {share:.1%} of its steps")
+
+    def _remark(self, text: str) -> None:
+        print(f"{self.folder.name} {text}", flush=True)
+        tell_workflow(run=self.folder.name, remark=text)
 
     def _mirror_rows(self) -> None:
         if self.rows:  # some runs measure nothing before their first step
@@ -204,7 +219,8 @@ class Recorder:
     def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
         """Write the record and close the W&B run."""
         self.data = data
-        reason = reason or _compare_with_guessing(self.rows, self.run, fewest=1)
+        if not reason and (reason := _compare_with_guessing(self.rows, self.run, fewest=1)):
+            tell_workflow(stuck=self.folder.name)
         summary: dict[str, Any] = self.summarise(status, counts) | ({"reason": reason} if reason else {})
         record.write(self.folder, self.run, pd.DataFrame(self.rows, columns=list(record.HISTORY)), summary)
         self._mirror_rows()  # needed if a resumed run diverges before its next evaluation

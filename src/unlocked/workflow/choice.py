@@ -19,7 +19,6 @@ from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
 from unlocked.store.checkpoints import explain_unused
 from unlocked.store.migrations import read_summary
 from unlocked.vision import data
-from unlocked.workflow.check import FAST, refuse_unplotted
 from unlocked.workflow.setup import Setup
 
 GROUPS = ("papers", *PAPERS, CLAIMS)
@@ -39,13 +38,14 @@ class Choice:
     threads: int = 1  # of long runs, which share the cores that would be idle
     notes: Sequence[str] = ()  # lines for the user
     is_exact: bool = True  # false if a target is a path or another workflow's, which needs only some of the runs
+    after_tuning: Sequence[float] = ()  # the seconds of a study's runs that are not chosen yet
 
 
 def list_items(plan: Plan, target: str) -> list[Item]:
     """Return the items that a target stands for. A path, or a rule of another workflow, may need any."""
     if target in plan.items:
         return [plan.items[target]]
-    if target not in (*GROUPS, *OF_EVERYTHING, "check"):
+    if target not in (*GROUPS, *OF_EVERYTHING):
         return list(plan.items.values())
     items = plan.default_items.values()
     if target == "papers":
@@ -68,13 +68,9 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
         return _choose_for_study(setup, plan.study, at_once)
     scope = list({item.name: item for target in targets or ["all"] for item in list_items(plan, target)}.values())
     cells = _select(setup, scope) if settings.cells else []
-    if "check" in targets:
-        refuse_unplotted(plan, cells)
     wanted = _list_wanted(setup, scope, cells)
     waiting = _sort_runs(setup, _drop_done(setup, scope, wanted))
     notes = note_unmatched(settings.cells, cells) + _note_results(setup, wanted, waiting)
-    if "check" in targets and plan.runtime.get("precision") == FAST:
-        notes.append(f"the check runs with precision={FAST}; precision=float32 takes a quarter longer")
     if settings.hours:
         waiting = _drop_without_data(plan, waiting, notes)
     runs, duration = _fit_budget({name: catalogue.estimate_seconds(name) for name in waiting}, settings.hours, at_once)
@@ -124,7 +120,7 @@ def _choose_for_study(setup: Setup, study: Study, at_once: int) -> Choice:
         duration = human_time(_fit_budget(seconds, None, at_once)[1])
         counts = f"{plural(trials, 'run')} to tune and {len(seconds) - trials} to compare"
         notes.append(f"{study.path} needs {counts}, {at_once} at a time: roughly {duration}")
-    return Choice(runs, [], notes=notes)
+    return Choice(runs, [], notes=notes, after_tuning=[seconds[name] for name in seconds.keys() - waiting])
 
 
 def list_waiting(setup: Setup) -> set[str]:
@@ -151,10 +147,8 @@ def _list_shipped(plan: Plan, catalogue: Catalogue) -> list[str]:
 
 
 def _refuse_targets(setup: Setup, targets: Collection[str]) -> None:
-    if "check" in targets and len(targets) > 1:
-        raise SettingError("target", "check", "has settings of its own: build other targets in another call")
     for target in targets:
-        if setup.plan.study and target != "all" and target in (*OF_EVERYTHING, *GROUPS, "check"):
+        if setup.plan.study and target != "all" and target in (*OF_EVERYTHING, *GROUPS):
             raise SettingError("target", target, "is one of the papers': a study needs no target")
         if setup.pauses and target.endswith("summary.json"):
             raise SettingError("target", target, "is left only by a run that does not pause: select it by `cells`")
