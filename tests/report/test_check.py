@@ -191,12 +191,28 @@ def test_only_the_default_check_takes_bfloat16_by_itself(config, is_local, has_u
 
 @pytest.mark.slow
 def test_the_target_plans_one_run_and_refuses_small_ones(tmp_path):
-    done = finish(snakemake("check", "-n", settings=("wandb=disabled",)), tmp_path)
-    assert re.search(r"run=global-local-activity-cnn-b8-s0-\w+", done.stdout), done.stderr
+    done = finish(snakemake("check", "-n", "-p", settings=("wandb=disabled",)), tmp_path)
+    assert re.search(r"--runs global-local-activity-cnn-b8-s0-\w+", done.stdout), done.stderr
     assert "1 run to train" in done.stderr
     done = finish(snakemake("check", "-n", settings=("set=forward_gradient.training.model.width=0.5",)), tmp_path)
     assert done.returncode
     assert "no published curve" in done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("cells", "code"), [("figure_5 auxiliary=cnn", 0), ("figure_3 guess=random space=activity", 1)]
+)
+def test_the_target_ends_with_the_verdict(cells, code, tmp_path):
+    """The deadline passes before the training begins, so the shipped run is compared and no images are read."""
+    (tmp_path / "results/data").mkdir(parents=True)
+    (tmp_path / "results/data/cifar10.json").write_text("{}")
+    settings = (f"cells=forward_gradient_{cells} seed=0", "hours=0.00001")
+    done = finish(snakemake("check", settings=settings), tmp_path)
+    assert done.returncode == code, done.stderr
+    assert done.stdout == (tmp_path / "results/paper/check.txt").read_text()
+    assert ("differs" in done.stdout) == bool(code)
+    assert (tmp_path / "results/paper/check.png").stat().st_size > 10_000
 
 
 @pytest.mark.long

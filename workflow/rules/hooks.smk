@@ -75,7 +75,7 @@ def start_call():
 @atexit.register
 def show_dry_run():
     """Snakemake calls no hook in a dry run."""
-    if workflow.dryrun and get_choice.cache_info().currsize:
+    if workflow.dryrun and (get_choice.cache_info().currsize or get_check.cache_info().currsize):
         for line in get_choice().notes:
             say(line)
 

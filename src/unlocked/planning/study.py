@@ -27,12 +27,7 @@ from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, list_do
 
 MOST_RUNS = 10_000  # that a study may plan: every point of a grid has all tuning seeds and all seeds
 OWN_GRID = "tune."  # starts the entries of a method that are grids
-UNIMPORTANT = (
-    "seed",
-    "optim.lr",
-    "measure.",
-    "evaluation.",
-)  # settings in which a row may differ from a published cell
+UNIMPORTANT = ("seed", "optim.lr", "measure.", "evaluation.")  # where a row may differ from a published cell
 
 type Change = Callable[[Run, Mapping[str, Any]], Run]
 

@@ -95,12 +95,12 @@ class Coverage:
 
 def measure_coverage(paper: str, on_gpu: Plan, trainings: Sequence[Training]) -> Coverage:
     """Return the coverage of a paper. Its headline is trained first, then the cells in the order of its tables."""
-    done = {(one.item.name, str(one.cell.settings)) for one in trainings if not one.record.unfinished}
-    runs = {one.record.run_id for one in trainings if not one.record.unfinished}
+    finished = (one for one in trainings if not one.record.unfinished)
+    planned = (on_gpu.items[one.item.name].cells[one.item.cells.index(one.cell)] for one in finished)
+    trained = {name for cell in planned for name in cell.possible}  # by the plan's ids, whatever a run's precision
 
     def list_untrained(words: str) -> list[Selected]:
-        cells = (one for one in select_cells(on_gpu, words) if runs.isdisjoint(one.cell.possible))
-        return [one for one in cells if (one.item.name, str(one.cell.settings)) not in done]
+        return [one for one in select_cells(on_gpu, words) if trained.isdisjoint(one.cell.possible)]
 
     cells, untrained = len(select_cells(on_gpu, paper)), list_untrained(paper)
     if not untrained:

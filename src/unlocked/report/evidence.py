@@ -168,11 +168,25 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     unchanged = {sources.plan.scale.name: sources for sources in scales if not sources.plan.overrides}
     paper, narrow = unchanged["paper"], unchanged["photographs"]
     others = _list_other_precisions(paper)
-    setups = [(sources, _gather_runs(sources, VERDICTS)) for sources in (paper, *others, narrow)]
-    findings = {}
-    for key, claim in paper.plan.claims.items():
-        tried = ([*_compare(key, name, setups)] for name in claim.parts)
-        findings[key] = Finding(claim, [next((one for one in each if one.is_tested), each[-1]) for each in tried])
+    own_setting = [(sources, _gather_runs(sources, VERDICTS)) for sources in (paper, *others)]
+    narrow_nets = narrow, _gather_runs(narrow, VERDICTS)
+    shipped = claims.read(FIGURES / "photographs" / CLAIMS / "verdicts.csv").fillna({"printed_refusal": ""})
+    computed = {(row["id"], row["part"]): row | {"runs": ()} for row in shipped.to_dict("records")}
+
+    def compare(claim: Claim, name: str) -> Comparison:
+        if claim.parts[name].computed:  # the shipped table has the result, which takes seconds
+            part = claims.describe_part(computed[claim.id, name])
+            return Comparison(part, NO_TRAINING, paper, paper.plan.items[VERDICTS])
+        for sources, frames in own_setting:
+            if (comparison := _judge(claim.id, name, OWN_SETTING, sources, frames)).is_tested:
+                return comparison
+        if stand_in := claim.config.narrow:
+            return _judge(claim.id, name, NARROW_NETS, paper, _gather_runs(paper, stand_in), stand_in)
+        return _judge(claim.id, name, NARROW_NETS, *narrow_nets)
+
+    findings = {
+        key: Finding(claim, [compare(claim, name) for name in claim.parts]) for key, claim in paper.plan.claims.items()
+    }
     return EvidenceTable(scales, findings, list_trainings(paper, *others), others)
 
 
@@ -180,24 +194,11 @@ def _gather_runs(sources: Sources, item: str) -> Frames:
     return sources.gather(sources.plan.items[item].runs, only_histories=False)[0]
 
 
-def _compare(key: str, name: str, setups: Sequence[tuple[Sources, Frames]]) -> Iterator[Comparison]:
-    """Yield a part of a claim as each setup judges it. The last one has the narrow nets."""
-    paper = setups[0][0]
-    part = paper.plan.claims[key].parts[name]
-    if part.computed:  # the shipped table has the result, which takes seconds
-        rows = claims.read(FIGURES / "photographs" / CLAIMS / "verdicts.csv").fillna({"printed_refusal": ""})
-        [row] = rows[(rows["id"] == key) & (rows["part"] == name)].to_dict("records")
-        yield Comparison(claims.describe_part(row | {"runs": ()}), NO_TRAINING, paper, paper.plan.items[VERDICTS])
-        return
-    stand_in = paper.plan.claims[key].config.narrow
-    for sources, frames in setups:
-        is_narrow = sources is setups[-1][0]
-        target, pairs = VERDICTS, None
-        if is_narrow and stand_in:
-            sources, frames, target = paper, _gather_runs(paper, stand_in), stand_in
-            pairs = part.find_pairs(paper.plan.items[stand_in].curves)
-        judged = claims.describe_part(claims.judge_part(sources.plan.claims[key], name, frames, pairs))
-        yield Comparison(judged, NARROW_NETS if is_narrow else OWN_SETTING, sources, sources.plan.items[target])
+def _judge(key: str, name: str, setting: str, sources: Sources, frames: Frames, target: str = VERDICTS) -> Comparison:
+    """Return a part of a claim, judged on its own cells, or on the curves of a `target` that stands in for them."""
+    claim, item = sources.plan.claims[key], sources.plan.items[target]
+    pairs = None if target == VERDICTS else claim.parts[name].find_pairs(item.curves)
+    return Comparison(claims.describe_part(claims.judge_part(claim, name, frames, pairs)), setting, sources, item)
 
 
 def _list_other_precisions(sources: Sources) -> list[Sources]:

@@ -30,12 +30,15 @@ def sort_items(items: Iterable[Item]) -> list[Item]:
     return sorted(items, key=rank)
 
 
+def find_shown_runs(item: Item, sources: Sources) -> set[str]:
+    """Return the runs that an item shows: the finished ones and, among curves, those that have begun."""
+    begun = sources.catalogue.known.intersection(item.possible_runs)
+    return begun if item.config.over_time else begun - sources.catalogue.unfinished.keys()
+
+
 def has_results(item: Item, sources: Sources) -> bool:
     """Return whether there is something of ours for an item to show: runs, or values that need no training."""
-    shown = sources.catalogue.known
-    if not item.config.over_time:
-        shown -= sources.catalogue.unfinished.keys()
-    return not shown.isdisjoint(item.possible_runs) or not (item.possible_runs or item.left_out)
+    return bool(find_shown_runs(item, sources)) or not (item.possible_runs or item.left_out)
 
 
 def link_item(item: Item, sources: Sources, figures: str = FROM_MANUAL) -> str:

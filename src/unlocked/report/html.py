@@ -33,9 +33,7 @@ def _describe_version(item: Item, sources: Sources, built: dict[str, Any] | None
     """Return an item as one scale has it, with its size, its files and the command that trains it."""
     stem = sources.find_stem(item)
     files = {label: path for label, suffix in DOWNLOADS.items() if (path := stem.with_suffix(suffix)).is_file()}
-    begun = sources.catalogue.known.intersection(item.possible_runs)
-    if not item.config.over_time:
-        begun -= sources.catalogue.unfinished.keys()
+    begun = gallery.find_shown_runs(item, sources)
     return {
         "scale": sources.plan.scale.name,
         "built": built,

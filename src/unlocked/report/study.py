@@ -31,6 +31,9 @@ class Results:
         self.accuracies = self._values[ACCURACY]["value"].to_dict()  # NaN if diverged
         columns = pd.Series({name: str(arm.column) for arm in study.arms for name in self._list_chosen(arm)}, dtype=str)
         self.other_copies = find_other_copies(frames.runs[frames.runs.index.isin(columns.index)], columns, ())
+        self._compared = {
+            (arm.method, arm.column, measure): self._compare(arm, measure) for arm in study.arms for measure in measures
+        }
         self.numbers = pd.DataFrame(map(self._summarise, study.arms))
 
     def _list_chosen(self, arm: Arm) -> tuple[str, ...]:
@@ -88,7 +91,8 @@ class Results:
         row = self.label_rows(arm)
         for measure in self._values:
             prefix = "" if measure == ACCURACY else f"{measure} "
-            row |= {measure if key == "mean" else prefix + key: one for key, one in self._compare(arm, measure).items()}
+            found = self._compared[arm.method, arm.column, measure]
+            row |= {measure if key == "mean" else prefix + key: value for key, value in found.items()}
         row["diverged"] = len({*self.frames.diverged}.intersection(self.list_runs(arm)))
         row["trials"] = sum(len(candidate.trials) for candidate in arm.candidates)
         chosen = arm.choose(self.accuracies)
@@ -102,7 +106,7 @@ class Results:
     # The table
 
     def _format_mean(self, arm: Arm, measure: str) -> str:
-        found = self._compare(arm, measure)
+        found = self._compared[arm.method, arm.column, measure]
         seeds, planned = found["seeds"], len(self.study.file.seeds)
         diverged = len({*self.frames.diverged}.intersection(self.list_runs(arm)))
         if missed := found.get("missed"):
@@ -120,7 +124,7 @@ class Results:
         return text + (f" ({seeds} of {planned} seeds{lost})" if seeds < planned else "")
 
     def _format_difference(self, arm: Arm, measure: str) -> str:
-        found = self._compare(arm, measure)
+        found = self._compared[arm.method, arm.column, measure]
         if not (pairs := found["pairs"]):
             return NONE
         size = max(abs(found["mean"]), abs(found["difference"]))
