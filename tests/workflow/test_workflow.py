@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -342,17 +343,25 @@ def test_the_gate_runs_the_test_command_of_the_readme() -> None:
     assert tiers == ["python3 reproduce.py test", 'python3 reproduce.py test -m "not core and not long"']
 
 
-def test_the_flags_of_a_killed_call_skip_no_work(tmp_path):
-    """Without its hooks and with `--notemp`, a call leaves its flags as a kill would."""
+def test_an_item_that_is_drawn_has_its_runs_go_on(tmp_path):
+    """Each call finds the figure's files and the flags of the call before."""
 
-    def train(*words, settings=()):
-        done = flow.finish(flow.snakemake("acid_figure_1", *words, settings=(*USUAL, *settings)), tmp_path)
-        assert done.returncode == 0, done.stderr
-        return done
+    def call(*words, setting):
+        settings = (*USUAL, f"set={TINY.replace('epochs=1', 'epochs=3')}", setting)
+        return flow.finish(flow.snakemake("acid_figure_1", *words, settings=settings), tmp_path)
 
-    little = f"set={TINY.replace('epochs=1', 'epochs=3')}"
-    train("--no-hooks", "--notemp", settings=(little, "until=1"))
-    assert list(tmp_path.glob(".snakemake/flags/*/quick/acid/*"))
-    train(settings=(little, "hours=1"))
-    assert {*record.load_all(tmp_path / "results")["status"]} == {"completed"}
-    assert not list(tmp_path.glob(".snakemake/flags/*/quick/*/*"))
+    assert call(setting="until=1").returncode == 0
+    refused = call("--rerun-triggers", "mtime", setting="hours=1")
+    assert refused.returncode
+    assert refused.stderr.splitlines()[-1].startswith("unlocked: --rerun-triggers = 'mtime'")
+    assert call(setting="hours=1").returncode == 0
+    assert [*record.load_all(tmp_path / "results")["status"]] == ["completed"] * 3
+
+
+@pytest.mark.long
+def test_two_calls_pause_the_same_runs(tmp_path):
+    line = flow.workflow("acid_figure_1", settings=("until=20",))
+    with ThreadPoolExecutor() as pool:
+        calls = [*pool.map(flow.finish, [line] * 2, [tmp_path] * 2)]
+    assert [call.returncode for call in calls] == [0, 0], calls
+    assert len([*tmp_path.glob("results/quick/acid/*.partial")]) == 3

@@ -53,6 +53,7 @@ DATA_ROOT = str(PLAN.runtime.get("data_root", "data"))
 CHECKED = RESULTS / ("data" if DATA_ROOT == "data" else f"data-{revision.digest(DATA_ROOT)}")
 STARTED = time.time() if workflow.is_main_process else float(os.environ.get("UNLOCKED_STARTED", time.time()))
 OPTIONS = f"{SETUP.format_options()} --figures {shlex.quote(str(SETUP.figures))}"
+# Empty outputs of jobs that have no other. They stay, so such a job has `STARTED` as a parameter and runs in every call.
 FLAGS = f".snakemake/flags/{revision.digest(str(RESULTS), str(SETUP.figures))}/{SCALE}"
 DISTANCES = f"{RESULTS}/paper/check.txt"
 IS_MAIN_SNAKEFILE = Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile"
@@ -112,15 +113,19 @@ def choose_for(setup):
         at_once = min(at_once, workflow.global_resources.get("gpu").value or at_once)
     targets = [*map(str, workflow.dag_settings.targets)]
     with errors_as_one_line():
-        return choose_work(setup, targets, at_once, 1 if is_on_cluster() else count_cores())
+        choice = choose_work(setup, targets, at_once, 1 if is_on_cluster() else count_cores())
+        if setup.pauses or PLAN.study or choice.runs.keys() & setup.catalogue.recorded:
+            require_parameters()
+    return choice
 
 
-def declare_flag(name):
-    """Return an output that is missing at the start of a call, for a job whose files cannot show that it is due.
-
-    A call that is killed leaves its flags behind. So a job that must run in every call has `STARTED` as a parameter.
-    """
-    return temp(touch(f"{FLAGS}/{name}"))
+def require_parameters():
+    """Refuse the options with which Snakemake would take the flags of an earlier call for finished work."""
+    triggers = sorted(trigger.item_to_choice() for trigger in workflow.rerun_triggers)
+    if "params" not in triggers:
+        raise SettingError("--rerun-triggers", " ".join(triggers), "would skip trainings of this call: add params")
+    if workflow.execution_settings and not workflow.execution_settings.keep_metadata:
+        raise SettingError("--drop-metadata", True, "would make the next call skip trainings: leave it out")
 
 
 # Training
@@ -241,6 +246,11 @@ def name_drawn_flag(item):
     return f".snakemake/drawn/{revision.digest(str(SETUP.figures))}/{SCALE}/{item.name}"
 
 
+def name_due_flag(item):
+    """Return the output of an item that has runs to train, since missing inputs alone start no job. It does not stay."""
+    return f"{FLAGS}/due/{item.name}"
+
+
 def list_item_files(item):
     return [*SETUP.list_files(item).values(), name_drawn_flag(item)]
 
@@ -322,8 +332,8 @@ def declare_files(item):
         labels={"item": item.title, "kind": kind},
     )
     files["drawn"] = touch(name_drawn_flag(item))
-    if WAITING.intersection(list_own_runs(item)):  # missing inputs alone start no job
-        files["due"] = declare_flag(f"items/{item.name}")
+    if WAITING.intersection(list_own_runs(item)):
+        files["due"] = temp(touch(name_due_flag(item)))
     return files
 
 

@@ -85,14 +85,14 @@ def end_call(has_failed):
     if not (progress := STATE.get("progress")):
         return
     progress.stop()
-    for name in (*progress.ended, *progress.drawn):  # Snakemake keeps the temporary files of its targets
-        for flag in Path(FLAGS).glob(f"*/{name}"):
-            flag.unlink(missing_ok=True)
+    drawn = [PLAN.items[name] for name in progress.drawn]
+    for item in drawn:  # Snakemake keeps the temporary files of its targets
+        Path(name_due_flag(item)).unlink(missing_ok=True)
     progress.show_summary()
     if is_check() and progress.ended:
         print(Path(DISTANCES).read_text(encoding="utf-8"), end="")
     if not has_failed:
-        show_results([PLAN.items[name] for name in progress.drawn])
+        show_results(drawn)
         return
     for line in filter(None, progress.list_errors() or [SETUP.explain_full_disk()]):
         say(line)

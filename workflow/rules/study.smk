@@ -7,7 +7,7 @@ if PLAN.study:
         input:
             lambda w: list_run_targets(PLAN.study.trials),
         output:
-            declare_flag("tuned"),
+            touch(f"{FLAGS}/tuned"),
         localrule: True
         params:
             call=STARTED,
@@ -22,7 +22,7 @@ if PLAN.study:
             *(update(f"{SETUP.figures}/table.{suffix}") for suffix in ("tex", "md", "csv")),
             curves=report(update(f"{SETUP.figures}/curves.png")),
             page=update(f"{SETUP.figures}/page.tex"),
-            drawn=declare_flag("drawn"),  # missing inputs alone start no job
+            drawn=touch(f"{FLAGS}/drawn"),
         log:
             f"{RESULTS}/{SCALE}/logs/study-{revision.digest(str(SETUP.figures))}.log",
         localrule: True
@@ -39,7 +39,7 @@ if PLAN.study:
         input:
             rules.study.output,
         output:
-            declare_flag("uploaded"),
+            touch(f"{FLAGS}/uploaded"),
         log:
             f"{RESULTS}/{SCALE}/logs/upload-{revision.digest(str(SETUP.figures))}.log",
         params:

@@ -42,7 +42,7 @@ use rule train as advance with:
     input:
         list_data,
     output:
-        declare_flag("{paper}/{run}"),
+        touch(f"{FLAGS}/{{paper}}/{{run}}"),
     params:
         call=STARTED,
 
