@@ -129,6 +129,7 @@ class Progress:
         self._thread.join()
         self._read_news()
         self._file.close()
+        del os.environ[NEWS]
 
     def show_summary(self) -> None:
         """Print what was done."""
