@@ -162,9 +162,8 @@ def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path
     `python3` has no packages, like a new user's. The clone uses the environment of this test instead of a new one, runs
     one test instead of all, and installs the package into a folder. `dry` only lists the jobs of the first command.
     """
-    first, *lines = [
-        line.partition(" #")[0].strip() for text in blocks(ROOT / "README.md", "") for line in text.splitlines()
-    ]
+    shown = (line.partition("#")[0].strip() for text in blocks(ROOT / "README.md", "") for line in text.splitlines())
+    first, *lines = (line for line in shown if line and "device=cuda" not in line)
     lines += [line for line in commands(ROOT / "README.md") if line not in lines and "device=cuda" not in line]
     assert "pip install ." in lines
     subprocess.run(first.replace("<this repository>", shlex.quote(str(ROOT))), shell=True, cwd=tmp_path, check=True)
