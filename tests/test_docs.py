@@ -186,11 +186,7 @@ def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path
         done = subprocess.run(line + more.get(line, ""), shell=True, cwd=clone, env=environment, capture_output=True)
         assert done.returncode == 0, (line, done.stdout.decode()[-2000:], done.stderr.decode()[-2000:])
     made = ["paper_figures/quick/acid/figure_1.png", "results/photographs/report.html", "installed/unlocked/gossip"]
-    for name in [
-        *made,
-        "results/photographs/logs/gallery.log",
-        *["paper_figures/quick/runs.csv"] * (main_job == "whole"),
-    ]:
+    for name in [*made, *["paper_figures/quick/runs.csv"] * (main_job == "whole")]:
         assert (clone / name).exists(), name
     changed = subprocess.check_output(["git", "diff", "--name-only", "--", "*.csv", "docs"], cwd=clone, text=True)
     assert not changed

@@ -160,7 +160,7 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
     assert done.returncode == 0, done.stderr
     page = (tmp_path / "results/photographs/report.html").read_text()
     assert "shipped with this version" in page
-    assert all(f'download="{scale}-acid-figure_1.csv"' in page for scale in ("photographs"))
+    assert 'download="photographs-acid-figure_1.csv"' in page
     assert {path.name for path in tmp_path.iterdir()} <= {"results", "paper_figures", "again", ".snakemake"}
 
 
