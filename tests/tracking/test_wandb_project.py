@@ -229,11 +229,8 @@ def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
 @pytest.mark.long
 def test_a_scale_with_a_long_name(monkeypatch, tmp_path):
     """It is too long for ids and tags, but views and reports still find its runs."""
-    name = "long_" * 12
-    configs = shutil.copytree(config.CONFIGS, tmp_path / "configs")
-    shutil.copy(configs / "scales" / "quick.yaml", configs / "scales" / f"{name}.yaml")
-    monkeypatch.setattr(config, "CONFIGS", configs)
-    sources = Sources(Plan(name, SMALL, {"wandb": "disabled"}), tmp_path / "results", tmp_path / "figures")
+    own = shutil.copy(config.CONFIGS / "scales" / "quick" / "acid.csv", tmp_path / f"{'long_' * 12}.csv")
+    sources = Sources(Plan(str(own), SMALL, {"wandb": "disabled"}), tmp_path / "results", tmp_path / "figures")
     fake_record(sources.plan.runs[sources.plan.item("acid_figure_1").runs[0]], sources.results, ["train_loss"])
     with wandb_here(monkeypatch, tmp_path) as server:
         reports.upload(sources)
