@@ -222,13 +222,12 @@ def is_forced(wildcards):
 def format_job_options(wildcards, output):
     """Return the options of a training that differ between the jobs of a call."""
     run = get_run(wildcards)
-    is_advance = output[0].startswith(FLAGS)
     words = []
     if threads := count_shared_threads(wildcards):
         words.append(f"--runtime threads={threads}")
-    if is_advance and SETUP.settings.hours:
-        words.append(f"--deadline {STARTED + 3600 * SETUP.settings.hours}")
-    if not is_advance and is_forced(wildcards):
+    if output[0].startswith(FLAGS):  # a job of `advance`
+        words += SETUP.list_deadline_options(STARTED)
+    elif is_forced(wildcards):
         words.append("--again")
     if threads or run.runtime.threads > 1 or run.runtime.device != "cpu":  # a fork can have neither threads nor a GPU
         words.append("--alone")

@@ -170,6 +170,7 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     others = _list_other_precisions(paper)
     own_setting = [(sources, _gather_runs(sources, VERDICTS)) for sources in (paper, *others)]
     narrow_nets = narrow, _gather_runs(narrow, VERDICTS)
+    gather_stand_in = functools.cache(functools.partial(_gather_runs, paper))
     shipped = claims.read(FIGURES / "photographs" / CLAIMS / "verdicts.csv").fillna({"printed_refusal": ""})
     computed = {(row["id"], row["part"]): row | {"runs": ()} for row in shipped.to_dict("records")}
 
@@ -181,7 +182,7 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
             if (comparison := _judge(claim.id, name, OWN_SETTING, sources, frames)).is_tested:
                 return comparison
         if stand_in := claim.config.narrow:
-            return _judge(claim.id, name, NARROW_NETS, paper, _gather_runs(paper, stand_in), stand_in)
+            return _judge(claim.id, name, NARROW_NETS, paper, gather_stand_in(stand_in), stand_in)
         return _judge(claim.id, name, NARROW_NETS, *narrow_nets)
 
     findings = {

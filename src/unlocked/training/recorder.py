@@ -100,7 +100,9 @@ class Recorder:
         self.rows: list[dict[str, Any]] = []
         self.started = time.perf_counter()
         self.resumed = 0
-        self.total = run.estimate().gradients
+        self._estimate = run.estimate()
+        self.total = self._estimate.gradients
+        self._last_gradient = find_pause(run) or self.total  # at which the run pauses or ends
         reset_peak_memory(run.device)
         record.partial_folder(folder).mkdir(parents=True, exist_ok=True)
         items = tuple(items)
@@ -168,8 +170,8 @@ class Recorder:
 
     def _tell_progress(self, measured: Measurement) -> None:
         name = self.folder.name
-        gradients = max(1, (find_pause(self.run) or self.total) - self._leg_start)
-        seconds = self.run.estimate().seconds * gradients / max(1, self.total)
+        gradients = max(1, self._last_gradient - self._leg_start)
+        seconds = self._estimate.seconds * gradients / max(1, self.total)
         tell_workflow(run=name, share=(measured.step - self._leg_start) / gradients, seconds=seconds)
         if (accuracy := measured.metrics.get("test_accuracy")) is not None:
             share = measured.step / max(1, self.total)

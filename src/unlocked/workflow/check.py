@@ -30,9 +30,7 @@ class Check:
         words = ["--runs", *(run.id for run in self.runs), self.setup.format_options(), "--alone"]
         if self.choice.threads > 1:
             words.append(f"--runtime threads={self.choice.threads}")
-        if hours := self.setup.settings.hours:
-            words.append(f"--deadline {started + 3600 * hours}")
-        return " ".join(words)
+        return " ".join(words + self.setup.list_deadline_options(started))
 
     def format_comparison(self) -> str:
         """Return the arguments of `unlocked curves`."""

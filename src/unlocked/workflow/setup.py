@@ -90,6 +90,10 @@ class Setup:
             words += ["--runtime", *(f"{key}={'null' if value is None else value}" for key, value in runtime.items())]
         return shlex.join(words)
 
+    def list_deadline_options(self, started: float) -> list[str]:
+        """Return the option of `unlocked train` for `hours`, in a call that began at the Unix time `started`."""
+        return [f"--deadline {started + 3600 * self.settings.hours}"] if self.settings.hours else []
+
     def list_files(self, item: Item) -> dict[str, str]:
         """Return the files of an item by suffix."""
         return {suffix: f"{item.stem(self.figures, self.plan.scale.name)}.{suffix}" for suffix in item.suffixes}
