@@ -4,7 +4,6 @@ Each kind of run inherits only the settings that apply to it. For example, all-r
 no `dynamics`.
 """
 
-import math
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
@@ -14,12 +13,10 @@ from unlocked.gossip.clock import Clock, Slowdown
 from unlocked.gossip.momentum import DYNAMICS
 from unlocked.gossip.options import parse_options
 from unlocked.gossip.schedule import PAIRINGS
+from unlocked.papers.acid import cost
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (
     MOST,
-    OVERHEAD,
-    PROCESS_MB,
-    THROUGHPUT,
     Budget,
     CostEstimate,
     Data,
@@ -46,15 +43,6 @@ UNNAMED_VALUES = {  # a run's name shows these settings if they differ from the 
     "strength": 1.0,
     "optim.clip": None,
 }
-EVENT_SECONDS = 8e-6  # cost of drawing and sorting an event, or of an edge of the graph
-EVENT_BYTES = 200
-EIGEN_SECONDS = 1e-9  # cost of the graph's constants, divided by the number of workers cubed
-WORKER_SECONDS = 2e-4  # cost of a worker's random generators
-WORKER_BYTES = 20_000
-AVERAGING_SECONDS = 2e-9  # seconds per parameter and averaging
-GPU_AVERAGING_SECONDS = 2e-10  # the same, from 180 bytes of traffic at 900 GB/s; not measured
-OVERHEAD_FACTORS = {"mlp": 0.6, "conv": 4.0, "resnet18": 20.0, "resnet50": 50.0}  # each layer adds to OVERHEAD
-MEASURES_OF_DISAGREEMENT = 6  # forward passes over the images per measurement
 NAME_PREFIXES = {"strength": "c", "optim.clip": "clip"}  # prefixes of these values in a run's name
 
 
@@ -217,23 +205,6 @@ class AcidRun(Run):
         return "-".join([*kind, self.method, *graph, f"n{self.workers}", *rate, *special, *regular])
 
 
-def estimate_bookkeeping(run: AcidRun, gradients: float) -> CostEstimate:
-    """Estimate the cost of a run's events, graph constants and random generators, without computing gradients.
-
-    `gradients` is the number of gradient events over all workers.
-    """
-    workers = run.workers
-    graph = getattr(run, "graph", None)
-    edges = workers**2 / 2 if graph == "complete" else workers * math.log2(workers + 1)
-    if graph is None:
-        edges = 0
-    events = gradients + run.averagings
-    matrix = workers**2 if isinstance(run, Momentum) else 0
-    seconds = EVENT_SECONDS * (events + edges) + EIGEN_SECONDS * workers * matrix + WORKER_SECONDS * workers
-    memory = EVENT_BYTES * (events + edges) + 32 * matrix + WORKER_BYTES * workers
-    return CostEstimate(0, seconds, round(memory / 2**20))
-
-
 @dataclass(frozen=True)
 class NetworkRun(AcidRun):
     """A run that trains a network on images."""
@@ -262,33 +233,8 @@ class NetworkRun(AcidRun):
         plugins = {"model": self.model.name, "gossip rule": self.method}
         return next((f"the plugin {name}" for kind, name in plugins.items() if registry.is_users(kind, name)), "")
 
-    @property
-    def evaluated_images(self) -> int:
-        """Number of images that all evaluations of the run pass through a network."""
-        evaluation = self.evaluation
-        test = self.data.test_images
-        points = min(evaluation.points, self.total_gradients)
-        recalibrated = evaluation.recalibration_batches * self.optim.batch_size
-        average = test + min(evaluation.train_limit, self.data.images) + recalibrated
-        average += MEASURES_OF_DISAGREEMENT * min(evaluation.disagreement, self.data.images)
-        return points * average + {"never": 0, "final": 1, "always": points}[evaluation.workers] * self.workers * test
-
     def estimate(self) -> CostEstimate:
-        net = networks.cost(self.model.name, None, **self.data.shape, width=self.model.width)
-        kind = self.runtime.kind
-        gradients = self.total_gradients
-        gossip = estimate_bookkeeping(self, self.total_gradients)
-        overhead = OVERHEAD[kind] * (OVERHEAD_FACTORS.get(self.model.name, 1.0) if kind == "cpu" else 1.0)
-        averaging = net.parameters * (AVERAGING_SECONDS if kind == "cpu" else GPU_AVERAGING_SECONDS)
-        seconds = gradients * overhead + gossip.seconds + self.averagings * averaging
-        images = 3 * gradients * self.optim.batch_size + self.evaluated_images
-        seconds += images * net.forward_macs / THROUGHPUT[kind]
-        seconds += self.decoding_seconds(gradients * self.optim.batch_size + self.evaluated_images)
-        copies = self.workers if isinstance(self, Gossip) else self.processes
-        vectors = 4 if self.get("gradient_read") == "start" else 3
-        numbers = (vectors * copies + 2) * net.parameters + net.activations * self.optim.batch_size
-        memory = PROCESS_MB * self.processes + gossip.memory_mb + round((4 * numbers + self.data.bytes) / 2**20)
-        return CostEstimate(gradients, round(seconds, 1), memory)
+        return cost.estimate_training(self)
 
 
 @dataclass(frozen=True)

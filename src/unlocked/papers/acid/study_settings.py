@@ -5,7 +5,8 @@ from typing import ClassVar
 
 from unlocked.gossip.clock import Clock
 from unlocked.gossip.schedule import PAIRINGS
-from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum, estimate_bookkeeping
+from unlocked.papers.acid.cost import estimate_bookkeeping
+from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum
 from unlocked.papers.run import PROCESS_MB, CostEstimate, EvaluationCount
 from unlocked.settings import Settings, prefixing_errors, setting
 

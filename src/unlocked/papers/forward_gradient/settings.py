@@ -12,10 +12,9 @@ from unlocked.forward_gradient import guesses, targets
 from unlocked.forward_gradient.guesses import DISTRIBUTIONS
 from unlocked.forward_gradient.method import CUTOFFS, MODES, SPACES, Method
 from unlocked.papers.base import total_gradients
+from unlocked.papers.forward_gradient import cost
 from unlocked.papers.run import (
     MOST,
-    PROCESS_MB,
-    THROUGHPUT,
     Batch,
     Budget,
     CostEstimate,
@@ -43,7 +42,6 @@ LOCAL_TARGET_COST = 0.75  # time with a local target, relative to the global one
 FROZEN_COST = 0.4  # time with frozen blocks, relative to backpropagation
 JVP_COST = 1.0  # time of a Jacobian-vector product through the whole net, relative to backpropagation
 TENSORS_PER_BLOCK = 8  # rough number of parameter tensors in a block
-SECONDS_PER_BLOCK = {"cpu": 2.5e-3, "cuda": 1.5e-3}  # seconds per step and block that do not depend on the width
 SPAN_COST = 1.1  # time with the projection on the span, relative to that on single guesses
 MEASURING_COST = 2.0  # time of measuring the estimate on a batch, relative to a training step
 TARGET = "gradient to follow: of the net's loss (global), the block's own (local) or the next block's (intermediate)"
@@ -180,37 +178,6 @@ class ForwardRun(Run):
             auxiliary_width=model.auxiliary_width,
         )
 
-    def estimate_cost(self, steps: int, factor: float, measured: float = 0, tested: int = 0) -> CostEstimate:
-        """Estimate the cost of a run.
-
-        Args:
-            steps: Training steps. Each costs as much as three forward passes of the auxiliary nets, and `factor` times
-                three of the blocks.
-            factor: The time in the blocks, relative to backpropagation.
-            measured: Batches on which the estimate is measured, each at the cost of a step.
-            tested: Images that are evaluated, each with one forward pass through blocks and auxiliary nets.
-        """
-        net = self.cost_of()
-        heads = networks.Cost(*map(sum, zip(*map(self.cost_of, self.heads_and_probes), strict=True)))
-        kind = self.runtime.kind
-        macs = 3 * net.forward_macs * factor + 3 * heads.forward_macs
-        step_seconds = (
-            SECONDS_PER_BLOCK[kind] * networks.NETWORKS[self.model.name].blocks
-            + macs * self.optim.batch_size / THROUGHPUT[kind]
-        )
-        values = 4 * (net.parameters + heads.parameters)  # weights, gradients, guess and SGD buffer
-        values += (net.activations + heads.activations) * self.optim.batch_size + self.count_extra_values()
-        memory = PROCESS_MB + round((4 * values + self.data.bytes) / 2**20)
-        seconds = (steps + measured) * step_seconds + tested * (net.forward_macs + heads.forward_macs) / THROUGHPUT[
-            kind
-        ]
-        seconds += self.decoding_seconds((steps + measured) * self.optim.batch_size + tested)
-        return CostEstimate(steps, round(seconds, 1), memory)
-
-    def count_extra_values(self) -> float:
-        """Return how many values are in memory besides weights, gradients, guess, SGD buffer and activations."""
-        return 0
-
 
 @dataclass(frozen=True)
 class Trained(ForwardRun):
@@ -297,8 +264,8 @@ class Trained(ForwardRun):
         images = self.data.test_images
         if self.test_statistics == "recalibrate":
             images += self.evaluation.recalibration_batches * self.optim.batch_size
-        return self.estimate_cost(
-            self.total_gradients, self.relative_step_cost(), self.measured_batches, self.evaluations * images
+        return cost.estimate_training(
+            self, self.total_gradients, self.relative_step_cost(), self.measured_batches, self.evaluations * images
         )
 
 
@@ -418,11 +385,6 @@ class Projected(Trained):
             passes = 1 if self.method.of_target.loss == "next" else networks.NETWORKS[self.model.name].blocks / 2
             factor += JVP_COST * passes * samples * tensors
         return factor
-
-    def count_extra_values(self) -> float:
-        if self.space_name != "weight_per_sample":
-            return 0
-        return 3 * networks.NETWORKS[self.model.name].largest_block * self.cost_of().parameters * self.optim.batch_size
 
 
 @dataclass(frozen=True)
