@@ -23,6 +23,8 @@ from torch.autograd import Function
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
+from unlocked.forward_gradient import recurrent
+
 type Tangent = Tensor | None  # a tangent, or None if this input is constant
 
 
@@ -82,28 +84,15 @@ def dropout(
     return original(input.permute(order), p, training, inplace).permute([order.index(k) for k in range(input.dim())])
 
 
-def unfused_rnn(original: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
-    """Run an RNN unfused, because fused kernels lack forward-mode derivatives."""
-    backends = (torch.backends.mkldnn, torch.backends.cudnn)
-    before = [backend.enabled for backend in backends]
-    try:
-        for backend in backends:
-            backend.enabled = False
-        return original(*arguments, **named)
-    finally:
-        for backend, was_enabled in zip(backends, before, strict=True):
-            backend.enabled = was_enabled
-
-
 REPLACEMENTS: dict[Callable[..., Any], Callable[..., Any]] = {
     functional.batch_norm: batch_norm,
     Tensor.requires_grad_: lambda tensor, *_, **__: tensor,  # by Hugging Face, for checkpoints; no graph is kept here
     **{original: functools.partial(convolution, original) for original in (torch.conv1d, torch.conv2d, torch.conv3d)},
     **{original: functools.partial(dropout, original) for original in (functional.dropout, functional.alpha_dropout)},
-    **{
-        original: functools.partial(unfused_rnn, original)
-        for original in (torch.lstm, torch.gru, torch.rnn_tanh, torch.rnn_relu)
-    },
+    torch.lstm: functools.partial(recurrent.run_layers, recurrent.step_lstm),
+    torch.gru: functools.partial(recurrent.run_layers, recurrent.step_gru),
+    torch.lstm_cell: recurrent.lstm_cell,
+    torch.gru_cell: recurrent.gru_cell,
 }
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.backends import mha
+from torch.backends import cudnn, mha
 from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.nn.modules.dropout import _DropoutNd
 
@@ -24,7 +24,8 @@ def forward_mode_context(
 
     Dropout uses the same mask in every pass. For the net's loss, all modules first run once in the order of the mode
     `projection`, so that all modes draw the same masks from the same seed. In forward mode, attention uses the only
-    kernel that has forward-mode derivatives.
+    kernel that has forward-mode derivatives. A net with recurrent layers runs without cuDNN, which has none for them,
+    moves their weights in memory, and draws their dropout masks from a state of its own.
 
     Raises:
         SettingError: If torch cannot differentiate the net in forward mode.
@@ -32,7 +33,10 @@ def forward_mode_context(
     is_jvp = method.mode == "forward_mode"
     rehearse = method.of_target.loss == "net"
     had_fastpath = mha.get_fastpath_enabled()
+    had_cudnn = cudnn.enabled
     mha.set_fastpath_enabled(False)
+    if any(isinstance(layer, nn.RNNBase) for module in (*blocks, *auxiliaries) for layer in module.modules()):
+        cudnn.enabled = False
     try:
         kernels = sdpa_kernel(SDPBackend.MATH) if is_jvp else nullcontext()
         with kernels, replay_random_draws([*blocks, *auxiliaries], inputs.device):
@@ -46,6 +50,7 @@ def forward_mode_context(
         raise
     finally:
         mha.set_fastpath_enabled(had_fastpath)
+        cudnn.enabled = had_cudnn
 
 
 @contextmanager
