@@ -2,13 +2,14 @@
 
 from unlocked.forward_gradient.guesses import Guess, register
 
-KEPT = 0.5  # fraction of the entries
 
+def sparsify(gradient, kept=0.5):
+    """Take the auxiliary loss's gradient at a block's output, (N, C, H, W), and keep each sample's largest entries.
 
-def sparsify(gradient):
-    """Take the auxiliary loss's gradient at a block's output, (N, C, H, W), and keep each sample's largest entries."""
+    `kept` is their share, and the setting `options.kept`.
+    """
     sizes = gradient.abs().flatten(1)
-    least = sizes.topk(round(KEPT * sizes.shape[1])).values[:, -1:]
+    least = sizes.topk(round(kept * sizes.shape[1])).values[:, -1:]
     return gradient * (sizes >= least).view(gradient.shape)
 
 

@@ -107,7 +107,10 @@ CALL = "from unlocked.cli import main\ntry: main({0})\nexcept SystemExit: pass"
         (USE.format("unlocked.forward_gradient"), METHODS),
         (CALL.format(["--help"]), HELP),
         (CALL.format(["train", "--help"]), HELP),
-        ("from unlocked.gossip import options, rules; options.read_signature(rules.Acid)", "torch"),
+        (
+            "from unlocked import options; from unlocked.gossip import rules; options.read_defaults(rules.Acid, 4)",
+            "torch",
+        ),
         ("import unlocked.report.build, unlocked.report.runs_table", "scipy.stats scipy.optimize"),
     ],
 )

@@ -377,7 +377,7 @@ class _Estimation:
         block_pass.is_cut_off = all(gradient is None for gradient, is_used in sources if is_used)
         gradients = [_or_zeros(gradient, block_pass) if is_used else gradient for gradient, is_used in sources]
         computed = (
-            _call_on_copies(target.compute, *gradients)
+            _call_on_copies(target.compute, *gradients, **self.method.select_options("target"))
             if is_users("target", target.name)
             else target.compute(*gradients)
         )
@@ -460,13 +460,14 @@ class _Estimation:
 
     def _apply_guess_function(self, block_pass: BlockPass, source: Tensor | None) -> Tensor:
         guess = self.method.of_guess
+        options = self.method.select_options("guess")
         if not guess.takes_block:
-            return source if guess.function is guesses.same else _call_on_copies(guess.function, source)
+            return source if guess.function is guesses.same else _call_on_copies(guess.function, source, **options)
         state = self.guess_states[block_pass.index]
         if not block_pass.outputs.is_cpu:  # it may have been loaded on the CPU
             state.update(tree_map_only(Tensor, lambda tensor: tensor.to(block_pass.outputs.device), state))
         block = guesses.Block(self.relay.offset + block_pass.index, block_pass.outputs.detach().clone(), state)
-        return _call_on_copies(guess.function, source, block)
+        return _call_on_copies(guess.function, source, block, **options)
 
     def _project_on_span(self, block_pass: BlockPass, guess: Tensor) -> Tensor:
         """Return the projection of every sample's target on the span of the batch's guesses."""
@@ -573,9 +574,10 @@ class _Estimation:
         self.gradients |= {f"{prefix}.{name}": gradient for name, gradient in gradients.items()}
 
 
-def _call_on_copies(function: Callable[..., Any], *arguments: Any) -> Any:
+def _call_on_copies(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
     """Call a user's function with copies of the tensors, and return a copy of its result."""
-    result = function(*(argument.clone() if isinstance(argument, Tensor) else argument for argument in arguments))
+    copies = (argument.clone() if isinstance(argument, Tensor) else argument for argument in arguments)
+    result = function(*copies, **options)
     return result.detach().clone() if isinstance(result, Tensor) else result
 
 

@@ -68,7 +68,7 @@ class Guess:
             the auxiliary loss at the block's output, (N, ...)), `target` (the target there), `error` (the gradient of
             the net's loss at its logits) or `nothing` (blocks are not trained).
         function: Computes the guess from its source, in the shape of the noise or else of the block's output. It may
-            keep or change what it is given.
+            keep or change what it is given. Further arguments with a default are its `options` (see `Method`).
         trains_heads: Whether the auxiliary nets are trained on their own loss.
         redrawn: Whether the auxiliary nets are re-initialised at every step.
         normalised: Whether the estimate is divided by the squared norm of the guess. Not needed for noise, where the

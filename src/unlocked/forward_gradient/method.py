@@ -1,9 +1,11 @@
 """`Method` describes a gradient estimator by its target, guess, space and options."""
 
 from dataclasses import KW_ONLY, dataclass, field
+from typing import Any
 
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient import guesses, targets
+from unlocked.options import check_options, read_defaults
 from unlocked.settings import Rule, Settings, setting
 
 SPACES = ("weight", "activity")
@@ -43,6 +45,8 @@ class Method(Settings):
         span: Project every sample's target on the span of all guesses of the batch, instead of on its own guess. Only
             in the activities. It is an orthogonal projection, so with noise the estimate is shorter than the target.
         span_cutoff: The span loses only `rounding` errors, or also its weak directions, as in the `released` code.
+        options: Arguments for the function of a custom guess or target, such as `{"power": 0.5}`. Each must have a
+            default there, and the type of that default.
 
     Raises:
         SettingError: If a value is unknown or the combination cannot work.
@@ -71,8 +75,11 @@ class Method(Settings):
     distribution: str = setting("gaussian", "distribution of random guesses", names=guesses.DISTRIBUTIONS)
     span: bool = setting(False, "project every sample's target on the span of the batch's guesses; needs activity")
     span_cutoff: str = setting("rounding", "which directions the span loses", names=CUTOFFS)
+    options: dict[str, Any] | None = field(default=None, hash=False)
 
     def check(self) -> None:
+        if self.options:
+            self._check_options(self.options)
         only_target = self.of_guess.only_with
         source = self.of_guess.source
         self.refuse_unless(
@@ -95,6 +102,23 @@ class Method(Settings):
             self.refuse_unless(source != "error", "mode", "makes its guesses before there is an error; take projection")
             right = f"follows a loss, and the target {self.target} is the gradient of none; take projection"
             self.refuse_unless(self.of_target.loss is not None, "mode", right)
+
+    def _check_options(self, options: dict[str, Any]) -> None:
+        of_guess, of_target = self._read_defaults("guess"), self._read_defaults("target")
+        owner = f"the guess {self.guess} with the target {self.target}"
+        object.__setattr__(self, "options", check_options(options, of_guess | of_target, owner))
+        for name in options.keys() & of_guess.keys() & of_target.keys():
+            right = f"is taken by both the guess {self.guess} and the target {self.target}: rename it in one of them"
+            raise SettingError(f"options.{name}", options[name], right)
+
+    def _read_defaults(self, kind: str) -> dict[str, Any]:
+        if kind == "guess":
+            return read_defaults(self.of_guess.function, 2 if self.of_guess.takes_block else 1)
+        return read_defaults(self.of_target.function, 3 if self.of_target.uses_next else 2)
+
+    def select_options(self, kind: str) -> dict[str, Any]:
+        """Return the options that the function of the `guess`, or of the `target`, takes."""
+        return {name: value for name, value in (self.options or {}).items() if name in self._read_defaults(kind)}
 
     def check_precision(self, precision: str) -> None:
         """Raise `SettingError` if the method does not support this precision."""

@@ -54,13 +54,13 @@ def estimate(
             leaf = after.detach().requires_grad_()
             local_loss = loss_of(auxiliaries[k], leaf)
             next_loss = loss_of(auxiliaries[k + 1], blocks[k + 1](leaf))
-            target = method.of_target.compute(
-                _gradient(global_loss, after), _gradient(local_loss, leaf), _gradient(next_loss, leaf)
-            )
+            sources = _gradient(global_loss, after), _gradient(local_loss, leaf), _gradient(next_loss, leaf)
+            target = method.of_target.compute(*sources, **method.select_options("target"))
             guess_gradient = None
             if guess.source != "noise":
                 guess_loss = loss_of((guess_auxiliaries or auxiliaries)[k], leaf)
-                guess_gradient = guess.function(_gradient(guess_loss, leaf) if guess.source == "head" else target)
+                source = _gradient(guess_loss, leaf) if guess.source == "head" else target
+                guess_gradient = guess.function(source, **method.select_options("guess"))
             gradients |= _estimate_block(
                 f"blocks.{k}.", blocks[k], before.detach(), target, guess_gradient, method, draw
             )
@@ -116,7 +116,8 @@ def _estimate_block(
 
 
 def _draw_guesses(targets: Tensors, method: Method, draw: Draw) -> Tensors:
-    return {name: method.of_guess.function(draw(t.shape, t.dtype, t.device)) for name, t in targets.items()}
+    options = method.select_options("guess")
+    return {name: method.of_guess.function(draw(t.shape, t.dtype, t.device), **options) for name, t in targets.items()}
 
 
 def _by_tensor(targets: Tensors, guess: Tensors, method: Method) -> Tensors:

@@ -30,7 +30,8 @@ class Target:
         exact: The name of the method in which the guess is this target itself, such as `backpropagation`.
         function: Computes the target at a block's output, (N, ...), from two gradients there: that of the net's loss,
             and that of the block's own loss. Either may be None if the target does not use it. With
-            `uses_next` it is given a third, that of the next block's loss.
+            `uses_next` it is given a third, that of the next block's loss. Further arguments with a default are
+            its `options` (see `Method`).
         uses_net: Whether the target uses the gradient of the net's loss.
         uses_heads: Whether the target uses the gradient of the block's own loss.
         loss: The loss whose gradient the target is: `net`, `head` (the block's own) or `next` (the next block's). None
@@ -42,7 +43,7 @@ class Target:
     label: str = ""
     colour: str = ""
     exact: str = ""
-    function: Callable[..., Tensor] = lambda whole, _own, _of_next=None: whole
+    function: Callable[..., Tensor] = lambda whole, *_: whole
     uses_net: bool = False
     uses_heads: bool = False
     loss: str | None = None
@@ -53,9 +54,10 @@ class Target:
         """Whether the target comes from auxiliary nets, which then learn from their own losses."""
         return self.uses_heads or self.uses_next
 
-    def compute(self, whole: Tensor | None, own: Tensor | None, of_next: Tensor | None) -> Tensor:
+    def compute(self, whole: Tensor | None, own: Tensor | None, of_next: Tensor | None, /, **options: Any) -> Tensor:
         """Compute the target from three gradients: `whole` (the net's loss), `own` and `of_next` (local losses)."""
-        return self.function(whole, own, of_next) if self.uses_next else self.function(whole, own)
+        gradients = (whole, own, of_next) if self.uses_next else (whole, own)
+        return self.function(*gradients, **options)
 
 
 TARGETS: dict[str, Target] = {}  # in order of registration

@@ -11,6 +11,7 @@ from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, targets
 from unlocked.forward_gradient.guesses import DISTRIBUTIONS
 from unlocked.forward_gradient.method import CUTOFFS, MODES, SPACES, Method
+from unlocked.options import parse_options
 from unlocked.papers.base import total_gradients
 from unlocked.papers.forward_gradient import cost
 from unlocked.papers.run import (
@@ -331,6 +332,9 @@ class Projected(Trained):
         names=CUTOFFS,
         later=True,
     )
+    options: tuple[str, ...] = setting(
+        (), "arguments of a plugin's guess or target, each set like `options.kept=0.25`", later=True
+    )
 
     def check(self) -> None:
         if self.averaged is None:
@@ -348,6 +352,7 @@ class Projected(Trained):
             mode=self.mode,
             span=self.span,
             span_cutoff=self.span_cutoff,
+            options=parse_options(self.options) or None,
         )
 
     @property
