@@ -11,7 +11,7 @@ from unlocked.settings import list_dotted_names
 
 read_plan = functools.cache(Plan)  # do not change them
 
-SHARED = {  # the settings that most runs of the scale `quick` have
+SHARED = {  # the data and nets of the scale `quick`, and the recipe that the tests expect
     "acid": {
         "data.name": "digits",
         "model.name": "mlp",
@@ -35,7 +35,7 @@ def read_sheets(scale):
 
 
 def make_quick_run(paper, settings, defaults=None):
-    """Return a run of the scale `quick` with these settings. Of the `defaults`, it takes those that have an effect."""
+    """Return a small run with these settings. Of the `defaults`, it takes those that have an effect."""
     base = {**config.read_training(paper), **SHARED[paper], "runtime.keep_weights": False, **(defaults or {})}
     kind = PAPERS[paper].kind_of(base | settings)
     fitting = {key: value for key, value in base.items() if key in list_dotted_names(kind)}

@@ -34,7 +34,7 @@ def test_plan_for_people(capsys: pytest.CaptureFixture[str]) -> None:
     lines = capsys.readouterr().out.splitlines()
     named = [line.split()[0] for line in lines if line.strip().startswith(("acid_", "forward_gradient_", "claims_"))]
     assert named == list(Plan("quick").items)
-    assert any("allreduce-n4-s0-" in line for line in lines)
+    assert any("allreduce-n4-gamma-clip1-s0-" in line for line in lines)
     assert "items" in lines[-1]
     assert "gradients" in lines[-1]
 
