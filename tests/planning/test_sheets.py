@@ -2,6 +2,7 @@
 
 import csv
 import io
+import json
 import re
 from pathlib import Path
 
@@ -10,8 +11,10 @@ import pytest
 from scales import read_plan
 from unlocked import cli
 from unlocked.errors import DataError, SettingError
+from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.planning.sheet import FOLDER
+from unlocked.planning.sheet import FOLDER, read_sheet
+from unlocked.settings import flatten
 from unlocked.store import record
 
 RING = "acid_table_4 graph=ring workers=4"
@@ -66,12 +69,91 @@ def test_the_workflow_builds_a_users_sheet(tmp_path, start_command):
         {"separator": "\t"},
         {"mark": ","},
         {"rows": [ROWS[0], [""] * 12, ROWS[1], [], ROWS[2], [""] * 12]},
+        {"rows": [["My runs, 2nd try", *[""] * 10], [], [""] * 11, *ROWS]},
+        {"rows": [["My runs, 2nd try"], *ROWS], "separator": ";", "mark": ","},
+        {"rows": [[*row, "", ""] for row in ROWS]},
+        {"rows": [ROWS[0], [*ROWS[1][:-1], 'two\nlines, "quoted"'], ROWS[2]]},
     ],
-    ids=["German Excel", "tabs", "quoted decimal commas", "empty rows"],
+    ids=["German Excel", "tabs", "quoted commas", "empty rows", "title", "short title", "empty columns", "line break"],
 )
 def test_a_sheet_from_a_spreadsheet_gives_the_same_runs(options, tmp_path):
     plain, saved = write(tmp_path / "a" / "mine.csv"), write(tmp_path / "b" / "mine.csv", **options)
     assert Plan(saved).possible_runs.keys() == Plan(plain).possible_runs.keys()
+
+
+def test_a_sheet_may_end_in_tsv(tmp_path):
+    plain, saved = write(tmp_path / "mine.csv"), write(tmp_path / "mine.tsv", separator="\t")
+    assert Plan(saved).possible_runs.keys() == Plan(plain).possible_runs.keys()
+
+
+def test_the_options_of_a_rule_are_columns(tmp_path, start_command):
+    rows = [
+        ["cells", "seeds", "method", "optim.momentum", "options.beta"],
+        ["acid_figure_4", 0, "quasi_global", 0, 0.5],
+    ]
+    plugin = f"plugins={ROOT / 'examples' / 'my_momentum.py'}"
+    call = start_command("plan", "--scale", write(tmp_path / "mine.csv", rows), "--runtime", plugin, "--json")
+    plan, errors = call.communicate(timeout=600)
+    assert [run["settings"]["options"] for run in json.loads(plan)["runs"]] == [["beta=0.5"]], errors
+
+
+@pytest.mark.parametrize(
+    ("separator", "rate", "epochs", "expected"),
+    [
+        (",", "1", "1.125", 1.125),
+        (";", "0,02", "1,125", 1.125),
+        (";", "0.02", "1.125", 1.125),
+        (",", "1", "0,125", 0.125),
+        (",", "1", "1,000", None),
+        (",", "0.02", "1,000", None),
+        (";", "1", "1,000", None),
+        (";", "0,02", "1.000", None),
+        ("\t", "1", "1.000", None),
+    ],
+)
+def test_a_mark_before_three_digits_is_read_only_if_the_sheet_shows_its_meaning(
+    separator, rate, epochs, expected, tmp_path
+):
+    path = tmp_path / "mine.csv"
+    with path.open("w", newline="") as file:
+        rows = [["cells", "seeds", "optim.lr", "optim.epochs"], [RING, 0, rate, epochs]]
+        csv.writer(file, delimiter=separator).writerows(rows)
+    if expected is None:
+        with pytest.raises(DataError, match=rf"line 2: optim\.epochs = '{epochs}'"):
+            read_sheet(path)
+    else:
+        assert read_sheet(path)[0].settings["optim.epochs"] == expected
+
+
+ROW = f"{RING} method=acid,0"
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "cause"),
+    [
+        ("mine.csv", f"cells,seeds,optim.lr,Optim.LR\n{ROW},0.02,\n", "line 1: .*optim.lr"),
+        ("mine.csv", f'cells,seeds,remark\n{ROW},"best\n{ROW},\n', "line 2: .*quote"),
+        ("mine.csv", f'cells,seeds,remark\n{ROW},"best\n{ROW},"worst\n', "line 2: .*quote"),
+        ("mine.csv", f'cells,seeds,remark\n{ROW},"best\n' + f"{ROW},\n" * 4000, "line 2: .*quote"),
+        ("mine.csv", f"cells,seeds,,remark\n{ROW},0.02,\n", "line 2: '0.02' .*column 3"),
+        ("mine.csv", f"cells,seeds\n{ROW},0.02\n", "line 2: .*3 cells"),
+        ("mine.csv", f"cells,seeds,optim.lr\n{ROW}\n", "line 2: .*2 cells"),
+        ("mine.csv", f"{ROW}\ncells,seeds\n{ROW}\n", "line 1: .*above the header"),
+        ("mine.csv", f"Title\ncells,seed\n{ROW}\n", "lacks seeds"),
+        ("mine.csv", "", "lacks cells,seeds"),
+        ("mine.csv", "cells,seeds\n" + "x,0\n" * 100_001, "100,000"),
+        ("mine.csv", f"cells,seeds\n{ROW}\n".encode("utf-16"), "UTF-8"),
+        ("mine.csv", None, "No such file"),
+        ("mine.xlsx", b"PK", r"\.csv"),
+    ],
+    ids=lambda value: str(value)[:24],
+)
+def test_a_file_that_would_be_misread_gets_one_line_with_the_cause(name, content, cause, tmp_path, capsys):
+    if content is not None:
+        (tmp_path / name).write_bytes(content.encode() if isinstance(content, str) else content)
+    assert cli.main(["plan", "--scale", str(tmp_path / name)]) == 2
+    [line] = capsys.readouterr().err.splitlines()
+    assert re.search(f"{name}.*{cause}", line)
 
 
 @pytest.mark.parametrize(
@@ -84,6 +166,7 @@ def test_a_sheet_from_a_spreadsheet_gives_the_same_runs(options, tmp_path):
         ("cells", ""),
         ("cells", "acid_table_9 workers=4"),
         ("cells", "acid_table_4 workers=5"),
+        ("cells", "acid graph=ring workers=4"),
         ("cells", f"{RING} method=acid"),
         ("cells", "acid_table_4 workers=8; forward_gradient_table_3 guess=global"),
         ("method", "magic"),
@@ -129,3 +212,18 @@ def test_every_published_accuracy_has_a_row(scale):
     assert len(cells) == 510
     assert all(cell.possible for cell in cells)
     assert sorted(path.name for path in (FOLDER / scale).glob("*.csv")) == ["acid.csv", "forward_gradient.csv"]
+
+
+def test_quick_differs_from_the_papers_gossip_only_where_digits_force_it():
+    sizes = ("scale", "seed", "data.", "model.", "evaluation.", "runtime.", "optim.batch_size", "optim.epochs")
+    quick, paper = read_plan("quick"), read_plan("paper")
+    differences = set()
+    for name, item in quick.items.items():
+        if item.paper != "acid" or not item.config.label or name == "acid_figure_1":  # which has the runs of table 4
+            continue
+        for small, large in zip(item.experiments, paper.item(name).experiments, strict=True):
+            if small.runs:
+                ours, theirs = quick.runs[small.runs[0]], flatten(paper.runs[large.runs[0]].settings())
+                changed = {key for key, value in flatten(ours.settings()).items() if value != theirs[key]}
+                differences |= {(ours.model.name, key) for key in changed if not key.startswith(sizes)}
+    assert differences == {("mlp", "init"), ("conv", "optim.milestones")}

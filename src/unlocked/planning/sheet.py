@@ -21,6 +21,9 @@ from unlocked.settings import Settings, build, flatten, list_dotted_names, prefi
 
 SCALES = ("quick", "photographs", "paper")  # in the order in which they are shown
 FOLDER = CONFIGS / "scales"
+SUFFIXES = (".csv", ".tsv")
+SHEETS = "[!.]*.[ct]sv"  # in a scale's folder
+MOST_ROWS = 100_000
 NO_SETTINGS = ("cells", "seeds", "more_seeds", "remark")  # columns
 UPGRADE = "CHANGELOG.md says how to turn it into a sheet"
 
@@ -87,12 +90,12 @@ class Scale:
 
 def list_scale_names() -> list[str]:
     """Return the names of the folders of sheets."""
-    return sorted({path.parent.name for path in FOLDER.glob("*/*.csv")})
+    return sorted({path.parent.name for path in FOLDER.glob(f"*/{SHEETS}")})
 
 
 def load_scale(source: str, overrides: Iterable[str] = ()) -> Scale:
     """Read a scale, by its name or the path of a sheet, and apply `overrides` such as `acid.training.optim.lr=0.05`."""
-    if source.lower().endswith(".csv"):
+    if source.lower().endswith(SUFFIXES):
         name, files, about = Path(source).stem, [Path(source)], {"about": f"the sheet {Path(source).name}"}
         if name in SCALES or not re.fullmatch(r"\w[\w.-]{0,59}", name):
             right = f"names its scale, so it needs a name of letters, digits, _ and - other than {', '.join(SCALES)}"
@@ -101,8 +104,10 @@ def load_scale(source: str, overrides: Iterable[str] = ()) -> Scale:
         is_earlier = source in ("reduced", "gpu") or (FOLDER / f"{source}.yaml").is_file()
         if is_earlier and source not in list_scale_names():
             raise SettingError("scale", source, f"is a scale of an earlier release: {UPGRADE}")
+        if Path(source).suffix and source not in list_scale_names():
+            raise SettingError("scale", source, "a sheet must end in .csv or .tsv: save it as 'CSV UTF-8'")
         name = choose("scale", source, list_scale_names())
-        files = sorted((FOLDER / name).glob("*.csv"))
+        files = sorted((FOLDER / name).glob(SHEETS))
         about = read_yaml(path) if (path := FOLDER / name / "about.yaml").is_file() else {}
     changes = from_dotlist(overrides)
     columns = {paper: _read_columns(paper, changes.pop(paper, {})) for paper in PAPERS}
@@ -137,12 +142,13 @@ def list_setting_names(*papers: str) -> frozenset[str]:
 def read_sheet(path: Path) -> list[Row]:
     """Return the rows of a sheet. Raises `DataError` with the row and the column of a mistake."""
     rows: list[Row] = []
-    known = [*NO_SETTINGS, *sorted(list_setting_names(*PAPERS))]
-    for number, texts in csv_reader.read_rows(path, "sample sheet", ("cells", "seeds")):
+    known = [*NO_SETTINGS, *sorted(list_setting_names(*PAPERS) | {"options"})]
+    for number, texts in csv_reader.read_rows(path, "sample sheet", ("cells", "seeds"), most=MOST_ROWS):
         place = f"{path}, row {number}"
         try:
             for column in () if rows else texts:
-                choose("column", "options" if column.startswith("options.") else column, known)
+                if not column.startswith("options."):  # a rule checks its own options
+                    choose("column", column, known)
             rows.append(_read_row(place, texts))
         except SettingError as error:
             raise DataError(f"{place}: {error}") from None
@@ -158,6 +164,8 @@ def _read_row(place: str, texts: Mapping[str, str]) -> Row:
     if len(papers) != 1 or not all(names for names, _ in selections):
         right = "must name tables or figures of one paper, e.g. acid_table_4 method=acid graph=ring workers=4"
         raise SettingError("cells", texts["cells"], right)
+    if any(name in PAPERS and wanted for name, wanted in cells):
+        raise SettingError("cells", texts["cells"], "must name the table or figure whose cells these settings select")
     seeds, more_seeds = (_read_seeds(column, texts.get(column, "")) for column in ("seeds", "more_seeds"))
     if not (both := seeds + more_seeds) or len({*both}) < len(both):
         raise SettingError("seeds", texts["seeds"], "and more_seeds must have at least one seed, and each once")
