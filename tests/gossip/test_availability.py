@@ -189,3 +189,23 @@ def test_ties_are_broken_at_random() -> None:
     clock = Clock(law="constant")
     first = {talks(schedules.availability(ring, 10.0, 32, seed, clock))[0] for seed in range(30)}
     assert len({(i, j) for _, i, j in first}) > 8
+
+
+@pytest.mark.parametrize("wait", [False, True])
+@pytest.mark.parametrize("message", [0.9, 1.1, 4.0])
+@pytest.mark.parametrize("name", GRAPHS)
+def test_a_slow_link_uses_every_edge(name: str, message: float, wait: bool) -> None:
+    graph = topology.build(name, 8)
+    clock = Clock(law="gamma", variation=0.1)
+    events = schedules.availability(graph, 1.0, 8 * 100, 0, clock, message, fixed_count=True, wait=wait)
+    counts = events.communications_per_edge()
+    turns = [counts[min(i, j), max(i, j)] / weight for i, j, weight in graph.edges(data="weight")]
+    assert max(turns) - min(turns) <= 2
+
+
+@given(name=st.sampled_from(GRAPHS), rate=st.floats(0.05, 4), message=st.sampled_from((0.0, 0.1, 3.0)))
+def test_workers_that_wait_have_a_bounded_backlog(name: str, rate: float, message: float) -> None:
+    events = schedules.availability(topology.build(name, 4), rate, 80, 0, message=message, wait=True)
+    made = np.bincount([worker for _, *pair in talks(events) for worker in pair], minlength=4)
+    assert events.gradients == 80
+    assert (rate * events.gradients_per_worker() - made <= 3 * rate + 2).all()

@@ -50,7 +50,7 @@ class Rule:
     Args:
         x: The worker's parameters (d,). Gradients and evaluations use the attribute `x`.
         graph: The graph over all workers.
-        rate: Averagings per worker and gradient.
+        rate: Averagings per worker and gradient time: the setting, or fewer if the link cannot carry so many messages.
         rank: The worker's node in the graph.
     """
 
@@ -65,7 +65,10 @@ class Rule:
         self.x.add_(direction, alpha=-lr)
 
     def send(self) -> Any:
-        """Return the message for a neighbour. It is copied, and both workers send before either receives."""
+        """Return the message for a neighbour. It is copied, and both workers send before either receives.
+
+        Its bytes count as sent, and take time on a link with a `clock.bandwidth`.
+        """
         return self.x
 
     def receive(self, message: Any) -> None:

@@ -1,8 +1,8 @@
 """Schedules: which worker computes a gradient or averages with which peer at what time, drawn before a run starts.
 
 A schedule depends on the seed, the graph, the communication rate, the time model and the number of gradients, but not
-on the method, so that compared methods have the same events. The gradients do not even depend on the graph. Times are
-in gradient times, see `clock`.
+on the method, so that compared methods have the same events. Unless workers wait for their averagings, the gradients do
+not even depend on the graph. Times are in gradient times, see `clock`.
 """
 
 import heapq
@@ -24,6 +24,10 @@ from unlocked.gossip.clock import Clock
 GRADIENT = 0
 COMMUNICATION = 1
 EXPONENTIAL = Clock()
+SLOW_LOAD = 0.8  # a link is slow if the averagings that are asked for would fill more than this share of its time
+BACKLOG = 2  # a worker that waits does so while the averagings of more than so many gradients are due
+
+type Event = tuple[float, int, int]  # time, worker, and its peer in an averaging or -1 for a gradient
 
 
 @dataclass(frozen=True)
@@ -174,6 +178,16 @@ class _RoundRobin:
         return partner
 
 
+def is_slow(clock: Clock, rate: float, message: float) -> bool:
+    """Return whether the fastest worker's link is slow for `rate` averagings of `message` gradient times each."""
+    return rate * message > SLOW_LOAD * min(1.0, clock.slow_factor)
+
+
+def limit_rate(rate: float, message: float) -> float:
+    """Return the averagings per gradient time that a worker can make of `rate`, if each takes `message` of them."""
+    return 1 / message if rate * message > 1 else rate
+
+
 def availability(
     graph: nx.Graph,
     rate: float,
@@ -184,52 +198,93 @@ def availability(
     *,
     fixed_count: bool = False,
     in_turn: bool = False,
+    wait: bool = False,
 ) -> Schedule:
-    """Draw a schedule as on real machines: workers that have averagings to make are paired first come, first served.
+    """Draw the schedule of an `EventStream` for averagings that all take `message` gradient times.
+
+    On a slow link, workers always take their neighbours in turn. Two that end an averaging there still have others to
+    make, and are the only ones who are free, so the same pairs would meet forever and the graph would fall apart.
+    """
+    in_turn = in_turn or is_slow(clock, rate, message)
+    events = [*EventStream(graph, rate, gradients, seed, clock, lambda *_: message, fixed_count, in_turn, wait)]
+    steps = np.array(sorted(event for event in events if event[2] < 0))
+    averagings = np.array([event for event in events if event[2] >= 0]).reshape(-1, 3)
+    return merge(len(graph), steps[:, 0], steps[:, 1], averagings[:, 0], averagings[:, 1:])
+
+
+@dataclass
+class EventStream:
+    """Events as on real machines: workers that have averagings to make are paired first come, first served.
 
     Each gradient adds Poisson(`rate`) averagings that its worker has to make. A worker is available while it has some
-    left and is not averaging. Gradients never wait, and a worker that finds no partner keeps its averagings for later.
-    An averaging takes `message` gradient times; its event is at the end. Simultaneous events are processed in random
-    order. The schedule ends with the last of the `gradients` gradients over all workers.
+    left and is not averaging; if it finds no partner, it keeps them for later. The event of an averaging is at its end.
+    Simultaneous events come in random order. The last event is the last of the `gradients` gradients over all workers.
 
-    With `fixed_count`, each gradient adds exactly `rate` averagings. With `in_turn`, a worker takes its neighbours in a
-    fixed order, so the slowest worker sets the pace of all averagings.
+    Attributes:
+        time_averaging: Returns the gradient times that an averaging of two workers takes. It is called when that
+            begins, after all earlier events were yielded.
+        fixed_count: Whether each gradient adds exactly `rate` averagings.
+        in_turn: Whether a worker takes its neighbours in a fixed order. The slowest then sets the pace of averagings.
+        wait: Whether a worker with a backlog of averagings waits before its next gradient. It implies the other two
+            options, without which workers would wait for partners even on a fast link.
     """
-    gradient_time, gradient_worker = clocks.gradient_events(clock, len(graph), gradients, seed)
-    debts = [
-        count_evenly(rate) if fixed_count else communications_owed(rate, seed, worker) for worker in range(len(graph))
-    ]
-    owed = [0] * len(graph)  # by worker: averagings left to make
-    busy = [False] * len(graph)  # by worker: whether it is averaging
-    matchmaker = _RoundRobin(graph, seed) if in_turn else Matchmaker(graph, seed)
-    averagings: list[tuple[float, int, int]] = []
-    running: list[tuple[float, float, int, int]] = []  # averagings in progress: (end, tie-breaker, pair)
-    ties = seeding.generator(seed, "ties")
-    order = np.lexsort((ties.random(gradients), gradient_time))
 
-    def look(time: float, *workers: int) -> None:
+    graph: nx.Graph
+    rate: float
+    gradients: int
+    seed: int
+    clock: Clock
+    time_averaging: Callable[[int, int], float]
+    fixed_count: bool
+    in_turn: bool
+    wait: bool
+
+    def __post_init__(self) -> None:
+        count = len(self.graph)
+        self._owed = [0] * count  # by worker: averagings left to make
+        self._busy = [False] * count  # by worker: whether it is averaging
+        self._matchmaker = (_RoundRobin if self.in_turn or self.wait else Matchmaker)(self.graph, self.seed)
+        self._ties = seeding.generator(self.seed, "ties")
+        self._averaging: list[tuple[float, float, int, int]] = []  # a heap of (end, tie-breaker, pair)
+        self._computing: list[tuple[float, float, int]] = []  # a heap of (end, tie-breaker, worker)
+        self._idle = set(range(count) if self.wait else ())  # workers whose next gradient has not begun
+        self._durations = [clocks.durations(self.clock, worker, self.seed) for worker in range(count)]
+        if not self.wait:  # all gradients are known ahead
+            ends, workers = clocks.gradient_events(self.clock, count, self.gradients, self.seed)
+            ties = self._ties.random(self.gradients)
+            self._computing = sorted(zip(ends.tolist(), ties.tolist(), workers.tolist(), strict=True))
+
+    def __iter__(self) -> Iterator[Event]:
+        workers = range(len(self.graph))
+        is_even = self.fixed_count or self.wait
+        debts = [count_evenly(self.rate) if is_even else communications_owed(self.rate, self.seed, i) for i in workers]
+        self._begin_work(0.0, *workers)
+        for _ in range(self.gradients):
+            while self._averaging and (not self._computing or self._averaging[0][0] <= self._computing[0][0]):
+                time, _, *pair = heapq.heappop(self._averaging)
+                yield time, min(pair), max(pair)
+                for worker in pair:
+                    self._owed[worker] -= 1
+                    self._busy[worker] = False
+                self._begin_work(time, *pair)
+            time, _, worker = heapq.heappop(self._computing)
+            yield time, worker, -1
+            self._owed[worker] += next(debts[worker])
+            if self.wait:
+                self._idle.add(worker)
+            self._begin_work(time, worker)
+
+    def _begin_work(self, time: float, *workers: int) -> None:
+        """Let these workers begin a gradient and an averaging, as far as they can."""
         for worker in workers:
-            is_available = owed[worker] and not busy[worker]
-            if is_available and (partner := matchmaker.partner_of(worker)) is not None:
-                busy[worker] = busy[partner] = True
-                heapq.heappush(running, (time + message, ties.random(), worker, partner))
-
-    def finish(until: float) -> None:
-        while running and running[0][0] <= until:
-            time, _, *pair = heapq.heappop(running)
-            averagings.append((time, pair[0], pair[1]))
-            for worker in pair:
-                owed[worker] -= 1
-                busy[worker] = False
-            look(time, *pair)
-
-    for time, worker in zip(gradient_time[order].tolist(), gradient_worker[order].tolist(), strict=True):
-        finish(time)
-        owed[worker] += next(debts[worker])
-        look(time, worker)
-    pairs = np.array([averaging[1:] for averaging in averagings]).reshape(-1, 2)
-    pairs.sort(axis=1)
-    return merge(len(graph), gradient_time, gradient_worker, np.array([event[0] for event in averagings]), pairs)
+            if worker in self._idle and self._owed[worker] <= math.ceil(BACKLOG * self.rate):
+                self._idle.remove(worker)
+                heapq.heappush(self._computing, (time + next(self._durations[worker]), self._ties.random(), worker))
+            is_available = self._owed[worker] and not self._busy[worker]
+            if is_available and (partner := self._matchmaker.partner_of(worker)) is not None:
+                self._busy[worker] = self._busy[partner] = True
+                end = time + self.time_averaging(worker, partner)
+                heapq.heappush(self._averaging, (end, self._ties.random(), worker, partner))
 
 
 def communications_owed(rate: float, seed: int, worker: int) -> Iterator[int]:

@@ -43,6 +43,8 @@ class Engine:
             stored, before the mixing of its step, so `read` is `x` again.
     """
 
+    can_join_updates = True  # whether one operation can update several workers
+
     def __init__(
         self,
         start: Tensor,
@@ -65,7 +67,7 @@ class Engine:
         self.m = self._copy_rows(start).zero_()
         self.rows = list(zip(self.x, self.x_tilde, self.m, strict=True))
         # Long vectors are updated one worker at a time, so that they stay in the processor's cache.
-        self.together = batched and (start.is_cuda or start.shape[1] <= MAX_JOINT_LENGTH)
+        self.together = self.can_join_updates and batched and (start.is_cuda or start.shape[1] <= MAX_JOINT_LENGTH)
         self.group_size = len(start) if start.is_cuda else max(8, MAX_STACK_ENTRIES // start.shape[1])
         stacked_workers = min(self.group_size, len(start)) if batched and not self.together else 0
         self.stack = start.new_empty(stacked_workers, start.shape[1])

@@ -4,15 +4,15 @@ Each kind of run inherits only the settings that apply to it. For example, all-r
 no `dynamics`.
 """
 
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, ClassVar
 
 from unlocked import registry
 from unlocked.gossip import rules, topology
-from unlocked.gossip.clock import Clock, Slowdown
+from unlocked.gossip.clock import Clock, Slowdown, message_time
 from unlocked.gossip.momentum import DYNAMICS
 from unlocked.gossip.options import parse_options
-from unlocked.gossip.schedule import PAIRINGS
+from unlocked.gossip.schedule import PAIRINGS, is_slow
 from unlocked.papers.acid import cost
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (
@@ -43,6 +43,7 @@ UNNAMED_VALUES = {  # a run's name shows these settings if they differ from the 
     "strength": 1.0,
     "optim.clip": None,
 }
+ESTIMATE_MARGIN = 2  # a built-in network has at most so many times the parameters that the plan estimates
 NAME_PREFIXES = {"strength": "c", "optim.clip": "clip"}  # prefixes of these values in a run's name
 
 
@@ -159,7 +160,9 @@ class Gossip(Settings):
     fixed_count: bool = setting(
         False, "whether each gradient makes exactly `rate` averagings due, instead of a Poisson number", later=True
     )
-    in_turn: bool = setting(False, "whether a worker takes its neighbours in turn, instead of at random", later=True)
+    in_turn: bool = setting(
+        False, "whether a worker takes its neighbours in turn, as on a slow link, instead of at random", later=True
+    )
 
 
 @dataclass(frozen=True)
@@ -294,9 +297,25 @@ class Baseline(Gossip, NetworkRun):
         later=True,
     )
     runtime: SimulatorRuntime = setting(SimulatorRuntime(), "where and how it is executed")
+    _: KW_ONLY
+    wait: bool = setting(
+        False,
+        "whether a worker waits while its averagings are over two gradients behind, so that a slow link costs time "
+        "instead of averagings; implies fixed_count and in_turn",
+        later=True,
+    )
+
+    @property
+    def may_have_slow_link(self) -> bool:
+        """Whether the link is slow for the parameters, by an upper estimate of their number."""
+        if self.clock.bandwidth and registry.is_users("model", self.model.name):
+            return True
+        size = networks.cost(self.model.name, None, **self.data.shape, width=self.model.width).parameters
+        return is_slow(self.clock, self.rate, message_time(self.clock, round(4 * ESTIMATE_MARGIN * size)))
 
     def check(self) -> None:
         super().check()
+        self.refuse_idle("wait", self.pairing != "poisson", "pairing = availability")
         if self.pairing == "poisson":
             with prefixing_errors("clock"):
                 self.clock.refuse_links("needs pairing = availability: poisson averages in no time")
@@ -314,6 +333,11 @@ class RuleRun(Baseline):
     trainer: ClassVar[str] = "unlocked.papers.acid.rule_training.RuleTraining"
     method: str = setting("baseline", "the rule", names=rules.RULES)
     options: tuple[str, ...] = setting((), "arguments of the rule, each set like `options.beta=0.5`", later=True)
+
+    @property
+    def is_limited_by_link(self) -> bool:
+        """Whether the link decides how long the rule's messages take, or how many it can send."""
+        return bool(self.clock.bandwidth) or self.may_have_slow_link
 
     def check(self) -> None:
         super().check()
