@@ -90,7 +90,7 @@ class Hosts:
         self.cables = {(min(edge), max(edge)): Cable(ports[min(edge)]) for edge in graph.edges}
         for (low, high), cable in self.cables.items():
             self.workers[high].locate(low, cable.place)
-        assert not any(worker.missing({*graph}, PATIENCE) for worker in self.workers)
+        assert not any(worker.wait_for_neighbours({*graph}, PATIENCE) for worker in self.workers)
         for worker in self.workers:
             worker.vectors.begin(0.01, 0.0)
         self.resume()
@@ -101,8 +101,8 @@ class Hosts:
 
     def hold(self) -> None:
         for worker in self.workers:
-            worker.freeze()
-        assert all(worker.settle() for worker in self.workers)
+            worker.pause()
+        assert all(worker.wait_until_settled() for worker in self.workers)
 
     def step_until(self, condition: Callable[[], Any]) -> None:
         """Make steps that change nothing, on all workers, until a condition holds."""

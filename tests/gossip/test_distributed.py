@@ -110,11 +110,11 @@ def test_looking_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     worker.x_tilde += 2.0
     worker.begin(2.0, 1.0)
     clock.now = 1.0
-    x, x_tilde, m, age = worker.copies()
+    x, x_tilde, m, age = worker.copy_to_cpu()
     assert (x.tolist(), x_tilde.tolist(), m.tolist(), age) == ([0.0] * 3, [2.0] * 3, [0.0] * 3, 1.5)
     x += 1.0
     assert worker.x.tolist() == [0.0] * 3
-    x, x_tilde, *_ = Vectors(torch.zeros(3), Constants.baseline(), "exact").copies()
+    x, x_tilde, *_ = Vectors(torch.zeros(3), Constants.baseline(), "exact").copy_to_cpu()
     assert x is x_tilde
 
 
@@ -138,7 +138,7 @@ def together(graph: nx.Graph, rate: float = 2.0, length: int = 50, **options) ->
                 worker.locate(peer, place)
             worker.vectors.begin(0.001, 0.0)
             worker.resume()
-        assert not any(worker.missing({*places}, 5.0) for worker in workers)
+        assert not any(worker.wait_for_neighbours({*places}, 5.0) for worker in workers)
         yield workers
     finally:
         for worker in workers:
@@ -256,9 +256,9 @@ def test_neighbours_out_of_reach_are_missed() -> None:
     port = nobody.getsockname()[1]
     nobody.close()
     alone.locate(0, ("127.0.0.1", port))
-    assert alone.missing({0, 2, 3}, 0.2) == [0, 2]
+    assert alone.wait_for_neighbours({0, 2, 3}, 0.2) == [0, 2]
     alone.close()
-    assert alone.missing({0, 2, 3}, 0.2) == []
+    assert alone.wait_for_neighbours({0, 2, 3}, 0.2) == []
 
 
 def test_who_does_not_know_the_key_is_no_peer() -> None:

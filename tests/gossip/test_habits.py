@@ -32,8 +32,8 @@ def test_a_step_that_a_scaler_skips_is_not_made(infinite: int) -> None:
     assert torch.equal(flat(model), flat(like))
 
 
-@pytest.mark.parametrize(("change", "era"), [("averaged weights and back", 0), ("a checkpoint", 1)])
-def test_weights_that_come_back_are_the_old_ones(change: str, era: int) -> None:
+@pytest.mark.parametrize(("change", "version"), [("averaged weights and back", 0), ("a checkpoint", 1)])
+def test_weights_that_come_back_are_the_old_ones(change: str, version: int) -> None:
     """Between two averagings, a model may be evaluated with other weights, however far training has moved it."""
     model = network()
     worker = ModelVectors([*model.parameters()], ACID)
@@ -42,4 +42,4 @@ def test_weights_that_come_back_are_the_old_ones(change: str, era: int) -> None:
         worker.defer_step()
     CHANGES[change](model)
     step_after_change(worker)
-    assert worker.era == era
+    assert worker.weights_version == version

@@ -109,8 +109,10 @@ def test_x_moves_as_the_model_does(kind: str, constants: Constants) -> None:
     CHANGES[kind](model)
     moved = flat(model) - before
     step_after_change(worker)
-    is_loaded = torch.cat([part.any().expand_as(part) for part in moved.split([32, 8, 16, 2])]) & bool(worker.era)
-    assert bool(worker.era) == (moved.norm() > 0.1 * before.norm() and ".data" not in kind)
+    is_loaded = torch.cat([part.any().expand_as(part) for part in moved.split([32, 8, 16, 2])]) & bool(
+        worker.weights_version
+    )
+    assert bool(worker.weights_version) == (moved.norm() > 0.1 * before.norm() and ".data" not in kind)
     torch.testing.assert_close(worker.x, torch.where(is_loaded, flat(model), x + moved))
     torch.testing.assert_close(worker.x_tilde, torch.where(is_loaded, flat(model), x_tilde + moved))
     worker.copy_to_model()
@@ -140,22 +142,22 @@ def test_long_vectors_give_the_same_bits(monkeypatch: pytest.MonkeyPatch, shared
     assert ends[0] == ends[1]
 
 
-def test_replaced_weights_are_an_era(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Replaced weights begin a new era, which ends after a while.
+def test_replaced_weights_get_a_new_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Replaced weights get a new version, which expires after a while.
 
-    A loop that changes its model at every step begins only one.
+    A loop that changes its model at every step gets only one.
     """
     model = network()
     worker = ModelVectors([*model.parameters()], ACID)
-    eras = []
+    versions = []
     for change in ("nothing", "clipped", "a layer drawn anew", "a checkpoint", "nothing", "a checkpoint"):
         CHANGES[change](model)
         step_after_change(worker)
         worker.copy_to_model()
-        eras.append(worker.era)
-    assert eras == [0, 1, 1, 1, 1, 2]
-    monkeypatch.setattr(parameters, "ERA_SECONDS", 0.0)
-    assert worker.era == 0
+        versions.append(worker.weights_version)
+    assert versions == [0, 1, 1, 1, 1, 2]
+    monkeypatch.setattr(parameters, "VERSION_SECONDS", 0.0)
+    assert worker.weights_version == 0
 
 
 def test_a_diverged_worker_spoils_nobody_and_can_start_anew() -> None:

@@ -16,4 +16,5 @@ Only `AsyncGossip` (in `async_gossip`) uses:
 - `buffers`: the tensors of a model that are not trained.
 - `parameters` and `edits`: the synchronisation of a model with its worker's vectors, also after loads.
 - `steps`: the detection of the optimiser's steps.
+- `torch_internals`: the private names of torch that these need.
 """

@@ -252,18 +252,18 @@ class AsyncGossip:
             vectors.grow(parameters)
             vectors.layout = hash_layout(parameters, self._model)
 
-        self._averaging.renew(change)
+        self._averaging.change_layout(change)
         if self._service is not None:
             self._service.say("about", start.describe_model(self._model, parameters))
 
     def _after_step(self) -> None:
         """Handle a step of the optimiser."""
         self._counts["steps"] += 1
-        if self._averaging.down and not self.is_closed:
-            raise MachineError(f"rank {self.rank} would train on without gossip: {self._averaging.down}")
+        if self._averaging.stop_reason and not self.is_closed:
+            raise MachineError(f"rank {self.rank} would train on without gossip: {self._averaging.stop_reason}")
         if self._counts["steps"] % self._every:
             self._vectors.defer_step()
-            if self._averaging.frozen:
+            if self._averaging.is_paused:
                 self._averaging.resume()
         else:
             self._publish_step()
@@ -284,7 +284,7 @@ class AsyncGossip:
         self._last_step_time = now
         if self._averaging.must_wait():
             self._wait(lambda: not self._averaging.must_wait())
-        if self._averaging.frozen:
+        if self._averaging.is_paused:
             self._averaging.resume()
         self._averaging.after_step(self._vectors.step)
         self._copy_to_model()
@@ -301,7 +301,7 @@ class AsyncGossip:
         """Wait until a condition holds, gossip has ended, or `seconds` are over. Return whether the condition holds."""
         begun = time.perf_counter()
         with self._changed:
-            self._changed.wait_for(lambda: condition() or self._averaging.down, seconds)
+            self._changed.wait_for(lambda: condition() or self._averaging.stop_reason, seconds)
             self._seconds_waited += time.perf_counter() - begun
             return bool(condition())
 
@@ -322,7 +322,7 @@ class AsyncGossip:
         seconds = IDLE_TIMEOUTS * self.timeout if timeout is None else start.parse_timeout(timeout)
         self._steps.check()
         self._last_step_time = None
-        self._averaging.freeze()
+        self._averaging.pause()
         self._steps.accept_change(is_final=True)
         self._vectors.flush()
         with self._changed:
@@ -352,7 +352,7 @@ class AsyncGossip:
     def _reset_to(self, mean: Result | None) -> None:
         """Set the model, x, x̃ and the buffers to a mean, unless it is None."""
         if mean is not None:
-            self._averaging.forget()
+            self._averaging.forget_unconfirmed()
             self._vectors.reset_to(torch.from_numpy(mean.x))
             for tensor, value in mean.others:
                 buffers.overwrite(tensor, value)
@@ -405,7 +405,7 @@ class AsyncGossip:
         vectors = self._vectors
         with self._changed:
             self._changed.wait_for(lambda: not self._sharing or not cast(Client, self._service).verdict, self.timeout)
-            if self._sharing and not self._averaging.settle():
+            if self._sharing and not self._averaging.wait_until_settled():
                 raise TimeoutError("an exchange has not ended in time")
         with vectors.locked():
             tensors = buffers.list_untrained(self._model, self._steps.watch.frozen)
@@ -452,7 +452,8 @@ class AsyncGossip:
                 "gradient_seconds": self._vectors.unit,
                 "consensus_distance": self._distance,
                 "peer_distance": self._vectors.distance,
-                "gossip": self._averaging.down or ((self._service.failure or "runs") if self._service else "alone"),
+                "gossip": self._averaging.stop_reason
+                or ((self._service.failure or "runs") if self._service else "alone"),
             }
 
     def state_dict(self) -> dict[str, Any]:
@@ -462,7 +463,7 @@ class AsyncGossip:
         averaging = self._averaging
         vectors = self._vectors
         with vectors.locked():
-            if vectors.later:
+            if vectors.chunk_times:
                 vectors.mix()
             change = vectors.find_change()
             x = vectors.x.clone()
@@ -494,17 +495,17 @@ class AsyncGossip:
             self._counts = counts
             averaging.asked = Counter(state["peers"]["asked"])
             averaging.answered = Counter(state["peers"]["answered"])
-            averaging.skip(counts["steps"] // self._every)
-        averaging.forget()
+            averaging.skip_draws(counts["steps"] // self._every)
+        averaging.forget_unconfirmed()
         vectors.reset_to(state["x"])
-        vectors.replaced += 1
+        vectors.replacements += 1
         if vectors.constants.momentum:
             vectors.restore(state["x"], state["x_tilde"], vectors.m)
         if counts["timed"]:
             vectors.begin(counts["seconds"] / counts["timed"], state["age"])
         if vectors.outer is not None and "outer" in state:
             vectors.outer.load_state_dict(copy.deepcopy(state["outer"]))
-            vectors.advance(state["ahead"])
+            vectors.restore_deferred(state["ahead"])
         vectors.edits.saved_norm = state.get("model_norm", math.nan)
         for name, buffer in buffers.list_persistent(self._model).items():
             value = state.get("buffers", {}).get(name)

@@ -71,7 +71,7 @@ ASK = b"a"
 DONE = b"d"
 BUSY = b"b"
 REFUSED = b"n"
-ERAS = 2**16  # the number in an `ASK` is that of the pair plus ERAS times the sender's `Vectors.era`
+MAX_PAIRS = 2**16  # the number in an `ASK` is that of the pair plus so many times the sender's `weights_version`
 RETRY_MILLISECONDS = 1  # delay before the retry after a `BUSY`
 _GIVE_WAY_SECONDS = 0.05  # after an averaging, steps may pause so long for the next; no neighbour holds them longer
 MIN_RETRY_SECONDS = 0.05  # seconds between two tries to reach a neighbour, at first
@@ -156,8 +156,8 @@ class Averaging:
         self.rank = rank
         self.timeout = timeout
         self.changed = vectors.changed
-        self.frozen = True  # whether paused
-        self.down = ""  # why gossip has ended, if so
+        self.is_paused = True
+        self.stop_reason = ""  # why gossip has ended, if so
         self.turns = Turns()
         self.asked: Counter[int] = Counter()  # completed averagings that this worker started, by neighbour
         self.answered: Counter[int] = Counter()  # averagings that a neighbour started, by neighbour
@@ -253,7 +253,7 @@ class Averaging:
                 self._welcome(socket.create_connection(place, timeout=DIAL_SECONDS), server=False)
             pause = min(max(MIN_RETRY_SECONDS, 2 * pause), MAX_RETRY_SECONDS)
 
-    def missing(self, peers: set[int], seconds: float) -> list[int]:
+    def wait_for_neighbours(self, peers: set[int], seconds: float) -> list[int]:
         """Wait up to `seconds` for neighbours among `peers` to connect. Return the missing ones (none after `stop`)."""
         neighbours = peers & self._weights.keys()
         with self.changed:
@@ -326,7 +326,7 @@ class Averaging:
 
     # Called by the training thread
 
-    def skip(self, gradients: int) -> None:
+    def skip_draws(self, gradients: int) -> None:
         """Skip the random draws of the gradients that were made before a checkpoint."""
         for _ in range(gradients):
             next(self._due_counts)
@@ -353,7 +353,7 @@ class Averaging:
         with self.changed:
             if self._owed > self._most_owed and not self._paced:
                 left = self._last_done + _GIVE_WAY_SECONDS - time.monotonic()
-                self.changed.wait_for(lambda: self._owed <= self._most_owed or self.frozen, left)
+                self.changed.wait_for(lambda: self._owed <= self._most_owed or self.is_paused, left)
 
     def _drop_backlog(self) -> None:
         """Drop the due averagings that the links have not kept up with."""
@@ -385,27 +385,27 @@ class Averaging:
                 return False
             return self._waiting is not None or any(stream.due and stream.is_open for stream in self._streams())
 
-    def freeze(self) -> None:
+    def pause(self) -> None:
         """Stop taking part in averagings. Between hosts, those under way pause after their current chunks."""
         with self.changed:
-            self.frozen = True
+            self.is_paused = True
             self._announce_status()
 
-    def settle(self) -> bool:
-        """After `freeze`, wait until nothing is half applied. Return False if that does not happen in time."""
+    def wait_until_settled(self) -> bool:
+        """After `pause`, wait until nothing is half applied. Return False if that does not happen in time."""
         with self.changed:
-            self.changed.wait_for(lambda: not self.frozen or not any(stream.busy for stream in self._streams()))
+            self.changed.wait_for(lambda: not self.is_paused or not any(stream.busy for stream in self._streams()))
             return self.changed.wait_for(lambda: not self._waiting, 2 * self.timeout)
 
     def hold(self) -> bool:
         """Stop averaging, and wait until nothing is half applied. Return False if that does not happen in time."""
-        self.freeze()
-        return self.settle()
+        self.pause()
+        return self.wait_until_settled()
 
     def resume(self) -> None:
         """Take part in averagings again after `hold`, or for the first time."""
         with self.changed:
-            self.frozen = self._ended
+            self.is_paused = self._ended
             self._start_due_averagings()
             self._announce_status()
 
@@ -413,13 +413,13 @@ class Averaging:
         for stream in self._streams():
             stream.announce_status()
 
-    def forget(self) -> None:
+    def forget_unconfirmed(self) -> None:
         """Drop the half-applied chunks of broken links without undoing them, because x is about to be overwritten."""
         with self.changed:
             for ledger in self._ledgers.values():
                 ledger.unconfirmed.clear()
 
-    def renew(self, change: Callable[[], object]) -> None:
+    def change_layout(self, change: Callable[[], object]) -> None:
         """Call `change`, which gives the vectors another layout, and start all links anew. `resume` has to follow."""
         self.hold()
         with self.changed:
@@ -453,13 +453,13 @@ class Averaging:
     # Called by any thread
 
     def stop(self, reason: str) -> None:
-        """End the gossip at once; `down` keeps the first reason."""
+        """End the gossip at once; `stop_reason` keeps the first reason."""
         with self.changed:
-            self.down = self.down or reason
+            self.stop_reason = self.stop_reason or reason
             self._ended = True
             self._stopped.set()
             self._waiting = None
-            self.freeze()
+            self.pause()
             self.changed.notify_all()
 
     def fail(self, error: Exception) -> None:
@@ -467,7 +467,7 @@ class Averaging:
         self.stop(format_with_type(error))
         LOG.error("the gossip of rank %d has failed", self.rank, exc_info=error)
 
-    def completed(self, peer: int, distance: float, seconds: float | None) -> None:
+    def count_stream_averaging(self, peer: int, distance: float, seconds: float | None) -> None:
         """Count an averaging of a stream. `seconds` since this worker asked for it, or None if the neighbour did."""
         self.vectors.count(distance)
         if seconds is None:
@@ -506,7 +506,7 @@ class Averaging:
         Those with other hosts are left to their streams; on this host, one at a time is started. `fresh`: x is already
         mixed with x_tilde up to now.
         """
-        while self._owed > 0 and not (self._waiting or self._deferred_requests or self.frozen):
+        while self._owed > 0 and not (self._waiting or self._deferred_requests or self.is_paused):
             links = {peer: link for peer, link in self.links.items() if link.stream is None or link.stream.is_open}
             if not links:
                 self._owed = min(self._owed, self._most_owed)
@@ -530,7 +530,7 @@ class Averaging:
         with self.cuda_stream_context(), self.changed:
             if waiting := self._get_request_to(link):  # not cancelled in the meantime
                 self.vectors.offer(waiting.pair[0], fresh)
-                self._send(link, ASK, waiting.number + ERAS * self.vectors.era)
+                self._send(link, ASK, waiting.number + MAX_PAIRS * self.vectors.weights_version)
 
     @contextlib.contextmanager
     def cuda_stream_context(self) -> Iterator[None]:
@@ -617,7 +617,7 @@ class Averaging:
 
     def _on_request(self, link: Link, number: int) -> None:
         """Handle an `ASK`: answer it as soon as no other averaging is under way."""
-        era, pair = divmod(number, ERAS)
+        version, pair = divmod(number, MAX_PAIRS)
         with self.changed:
             if self._waiting is not None and max(self._waiting.link.peer, link.peer) < self.rank:
                 self._send(link, BUSY, pair)
@@ -628,7 +628,7 @@ class Averaging:
             self._deferred_requests += 1
             idle = self.changed.wait_for(lambda: not self._waiting, self.timeout / 4)
             self._deferred_requests -= 1
-            self._answer(link, pair, idle, takes_part=not self.frozen and era == self.vectors.era)
+            self._answer(link, pair, idle, takes_part=not self.is_paused and version == self.vectors.weights_version)
 
     def _answer(self, link: Link, pair: int, idle: bool, takes_part: bool) -> None:
         """Average and reply `DONE` if possible, or else reply `BUSY` or `REFUSED`. The caller holds the lock."""

@@ -14,34 +14,27 @@ from torch.nn.parameter import is_lazy
 
 from unlocked.gossip.distributed.means import Description
 from unlocked.gossip.distributed.parameters import local_shard
+from unlocked.gossip.distributed.torch_internals import list_buffers, name_uncompiled
 
 
 def list_untrained(model: nn.Module, frozen: Mapping[str, Tensor]) -> dict[str, Tensor]:
     """Return a model's `frozen` parameters and its current buffers, by name."""
-    named = [("", name, p) for name, p in frozen.items()]
-    named += [(place, *buffer) for place, part in model.named_modules() for buffer in [*part._buffers.items()]]
     seen = set()
     by_name = {}
-    for place, name, tensor in named:
-        if tensor is not None and id(tensor) not in seen and not is_lazy(tensor):
+    for name, tensor in [*frozen.items(), *((name, buffer) for name, buffer, _ in list_buffers(model))]:
+        if id(tensor) not in seen and not is_lazy(tensor):
             seen.add(id(tensor))
-            by_name[name_uncompiled(place, name)] = tensor
+            by_name[name_uncompiled(name)] = tensor
     return by_name
 
 
 def list_persistent(model: nn.Module) -> dict[str, Tensor]:
     """Return the buffers that are part of a model's `state_dict`, by name."""
     return {
-        name_uncompiled(place, name): tensor
-        for place, part in model.named_modules()
-        for name, tensor in part._buffers.items()
-        if tensor is not None and name not in part._non_persistent_buffers_set and not is_lazy(tensor)
+        name_uncompiled(name): buffer
+        for name, buffer, is_persistent in list_buffers(model)
+        if is_persistent and not is_lazy(buffer)
     }
-
-
-def name_uncompiled(place: str, name: str) -> str:
-    """Return the name of a tensor in the submodule `place`, the same with and without `torch.compile`."""
-    return f"{place}.{name}".replace("_orig_mod.", "").removeprefix(".")
 
 
 def is_dense(tensor: Tensor) -> bool:

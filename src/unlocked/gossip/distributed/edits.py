@@ -34,7 +34,7 @@ class _LoadHook:
         self._indices = indices
         self._report = report
 
-    def __call__(self, state: dict[str, Any], prefix: str, *_: object) -> None:
+    def __call__(self, _module: nn.Module, state: dict[str, Any], prefix: str, *_: object) -> None:
         for name, index in self._indices.items():
             if prefix + name in state:
                 self._report(index)
@@ -50,7 +50,7 @@ def hook_loads(model: nn.Module, parameters: list[Tensor], report: Callable[[int
     handles = []
     for module in model.modules():
         if indices := {name: unhooked.pop(p) for name, p in module.named_parameters(recurse=False) if p in unhooked}:
-            handles.append(nn.Module._register_load_state_dict_pre_hook(module, _LoadHook(indices, report)))
+            handles.append(module.register_load_state_dict_pre_hook(_LoadHook(indices, report)))
     return handles
 
 

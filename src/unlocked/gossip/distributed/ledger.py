@@ -42,7 +42,7 @@ class Half:
     span: slice
     sent: Tensor
     received: Tensor
-    replaced: int  # `Vectors.replaced` at that time
+    replacements: int  # `Vectors.replacements` at that time
 
 
 class Ledger:
@@ -66,14 +66,14 @@ class Ledger:
         self.answers = 0  # that this end has applied
         self.unconfirmed: deque[Half] = deque()  # answering end
         self._unknown = set(self.order if base is None else ())  # offering end: chunks without a common base
-        self._replaced = vectors.replaced
+        self._replacements = vectors.replacements
         kind = "f8" if vectors.x.dtype == torch.float64 else "f4"
         self._base = np.zeros(len(vectors.x) if bits else 0, kind) if base is None else base
 
     def is_exact(self, chunk: int) -> bool:
         """Return whether the offering end has to send a chunk uncompressed."""
-        if self._replaced != self.vectors.replaced:  # the base is far from the new weights
-            self._replaced = self.vectors.replaced
+        if self._replacements != self.vectors.replacements:  # the base is far from the new weights
+            self._replacements = self.vectors.replacements
             self._unknown.update(self.order)
         return self.bits is None or chunk in self._unknown
 
@@ -113,7 +113,7 @@ class Ledger:
                 self._unknown.discard(chunk)
         self.answers += 1
         if answering:
-            self.unconfirmed.append(Half(self.answers, span, sent, received, self.vectors.replaced))
+            self.unconfirmed.append(Half(self.answers, span, sent, received, self.vectors.replacements))
         return self.vectors.shift(span, sent, received)
 
     def confirm(self, answers: int) -> None:
@@ -126,6 +126,6 @@ class Ledger:
         self.confirm(answers)
         while self.unconfirmed:
             half = self.unconfirmed.pop()
-            if half.replaced == self.vectors.replaced:  # otherwise it has gone with the old weights
+            if half.replacements == self.vectors.replacements:  # otherwise it has gone with the old weights
                 self.vectors.shift(half.span, half.received, half.sent)
         self.answers = min(self.answers, answers)

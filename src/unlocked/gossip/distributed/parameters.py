@@ -24,12 +24,13 @@ from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.edits import Change, Edits
+from unlocked.gossip.distributed.torch_internals import count_writes, list_registries
 from unlocked.gossip.distributed.vectors import Vectors, copy_x
 from unlocked.gossip.momentum import Constants, average_, descend_
 
 REPLACEMENT_FRACTION = 0.1  # of the parameters' norm; a larger change by hand replaces the weights
 FUSED_LENGTH = 2**23  # entries from which it pays to update vectors and model together; shorter ones stay cached
-ERA_SECONDS = 60.0  # seconds for which a worker with replaced weights does not average with workers that have old ones
+VERSION_SECONDS = 60.0  # for which a worker with replaced weights does not average with workers that have old ones
 
 
 def local_shard(p: Tensor) -> Tensor:
@@ -105,7 +106,7 @@ def hash_layout(parameters: Sequence[Tensor], model: nn.Module) -> str:
 def copy_all(targets: Sequence[Tensor], values: Sequence[Tensor], alike: bool) -> None:
     """Copy each value to its target; in one operation if all are `alike` in dtype and device."""
     if alike:
-        torch._foreach_copy_(targets, values)
+        torch.foreach.copy_(targets, values)
         return
     for target, value in zip(targets, values, strict=True):
         target.copy_(value)
@@ -123,7 +124,7 @@ class ParameterWatch:
         """Record the current state, in which these parameters are averaged."""
         self._averaged = parameters
         self._kinds = [(p.dtype, p.device) for p in parameters]
-        self._parts = [part for m in self._model.modules() for part in (m._parameters, m._modules)]
+        self._parts = list_registries(self._model)
         self._all = [*self._model.parameters(), *list_optimised(self._optimizer)]
         self._seen = self._state()
         self.frozen = list_frozen(self._model, parameters)  # for other threads, as FSDP swaps them during a gradient
@@ -160,8 +161,8 @@ class ModelVectors(Vectors):
         super().__init__(self._lay_out(parameters), constants, "exact")
         self._bind()
         self._moves_at_copy = 0  # `moves` when the model last received x
-        self._eras = 0  # number of the latest era
-        self._begun = -math.inf  # when it began
+        self._latest_version = 0
+        self._replaced_at = -math.inf
         self.outer: torch.optim.Optimizer | None = None
 
     def _lay_out(self, parameters: list[Tensor]) -> Tensor:
@@ -184,7 +185,7 @@ class ModelVectors(Vectors):
         self._read_pieces = self.pieces(self.read)
         self._starts = [0, *accumulate(piece.numel() for piece in self._x_pieces)]  # of the parameters in a vector
         self._written = False  # whether the last `step` has already done the work of `copy_to_model`
-        self._writes_at_step = self._count_writes()
+        self._writes_at_step = count_writes(self.parameters)
         self.edits = Edits()
         self._stepped = self._read_pieces  # the model's values after the last step
         self._deferred: list[Tensor] = []  # memory for them, if that step is not yet added to x
@@ -217,19 +218,6 @@ class ModelVectors(Vectors):
         """Return the model's values on the device of x."""
         return self.list_values() if self._is_uniform else [p.to(self.x.device) for p in self.list_values()]
 
-    def _count_writes(self) -> int:
-        """Return a number that changes with every write to a parameter, except through `.data`."""
-        return sum([p._version for p in self.parameters])
-
-    def is_edited(self) -> bool:
-        """Return whether anything but the optimiser has changed the parameters since the last step.
-
-        Between two averagings, weights that were replaced and restored do not count as changed.
-        """
-        if self._count_writes() == self._writes_at_step:
-            return False
-        return not all(map(self._is_unchanged, range(len(self.parameters))))
-
     def has_moved(self) -> bool:
         """Return whether the model's values differ from those that it last received."""
         return not all(
@@ -254,7 +242,7 @@ class ModelVectors(Vectors):
     def _remember(self) -> None:
         """Remember the model's values after a step, so that later edits can be detected."""
         if self.outer is None:  # cheaper than a copy, and enough where edits and steps go the same way
-            self._norms = dict(enumerate(torch._foreach_norm(self.list_values())))
+            self._norms = dict(enumerate(torch.foreach.norm(self.list_values())))
         else:
             copy_all(self._deferred, self.list_values(), self._is_uniform)
 
@@ -262,7 +250,7 @@ class ModelVectors(Vectors):
         """Return a parameter's values after the last step or, if it has changed without a copy, those in `read`."""
         if index in self._norms:
             value = as_real(self.parameters[index])
-            if not torch.equal(self._norms[index], torch._foreach_norm([value])[0]):
+            if not torch.equal(self._norms[index], torch.foreach.norm([value])[0]):
                 return self._read_pieces[index]
             self._deferred[:] = self._deferred or self.pieces(torch.empty_like(self.read))
             self._deferred[index].copy_(value)
@@ -272,7 +260,7 @@ class ModelVectors(Vectors):
     def _end_step(self, values: list[Tensor]) -> None:
         self._stepped = values
         self._norms = {}
-        self._writes_at_step = self._count_writes()
+        self._writes_at_step = count_writes(self.parameters)
         self.is_stepping = False
         self.edits.end_step()
 
@@ -316,7 +304,7 @@ class ModelVectors(Vectors):
             self.mix(partial(self._exchange, flats), self.read)
             self._written = True
         else:
-            torch._foreach_sub_(self._read_pieces, self._gather_values())
+            torch.foreach.sub_(self._read_pieces, self._gather_values())
             if self.outer is not None:
                 if not fresh:
                     self.mix()
@@ -349,11 +337,11 @@ class ModelVectors(Vectors):
         numbers = range(bisect_right(self._starts, start) - 1, bisect_right(self._starts, stop - 1))
         if values := [flats[k][max(0, start - self._starts[k]) : stop - self._starts[k]] for k in numbers]:
             given = read.split([len(value) for value in values])
-            torch._foreach_sub_(given, values)
+            torch.foreach.sub_(given, values)
             self._descend(x, x_tilde, read)
-            torch._foreach_copy_(values, given)
+            torch.foreach.copy_(values, given)
 
-    def advance(self, ahead: Tensor) -> None:
+    def restore_deferred(self, ahead: Tensor) -> None:
         """Add the result of `preview` to the model's parameters. The next `step` adds it to x."""
         copy_all(self.list_values(), self.pieces(self.read + ahead.to(self.x)), self._is_uniform)
         if ahead.any():
@@ -376,7 +364,7 @@ class ModelVectors(Vectors):
         edits = self.edits
         if self.is_stepping:
             return False
-        is_written = self._count_writes() != self._writes_at_step
+        is_written = count_writes(self.parameters) != self._writes_at_step
         if self.outer is not None and not is_written:  # a sample, because writes through `.data` leave no mark
             old, new = self._stepped[-1], as_real(self.parameters[-1])
             if old.dim() > 1:
@@ -411,7 +399,7 @@ class ModelVectors(Vectors):
         for value in (value for state in states.values() for value in state.values()):
             if change.loaded and isinstance(value, Tensor) and value.shape == self.x.shape:
                 pieces = self.pieces(value)
-                torch._foreach_zero_([pieces[k] for k in change.loaded])
+                torch.foreach.zero_([pieces[k] for k in change.loaded])
 
     def accept(self, change: Change) -> None:
         """Follow a change of the model. No averaging may be under way if it includes a load."""
@@ -425,19 +413,19 @@ class ModelVectors(Vectors):
             elif self._stepped is not self._read_pieces:
                 self._remember()
             if change.loaded:
-                self.replaced += 1
+                self.replacements += 1
             if change.is_far:
-                self._eras = self.era + 1
-                self._begun = time.monotonic()
+                self._latest_version = self.weights_version + 1
+                self._replaced_at = time.monotonic()
             self.edits.is_edited |= bool(change.edited or change.loaded) and not self.edits.loads
             self.edits.loads = {}
-            self._writes_at_step = self._count_writes()
+            self._writes_at_step = count_writes(self.parameters)
 
     def preview(self, change: Change, *copies: Tensor) -> Tensor:
         """Bring copies of x and x_tilde up to date with the model. Return the steps that are left for `outer`."""
         delta = self.read.clone()
         self._apply(change, (*copies, delta))
-        torch._foreach_sub_(self.pieces(delta), self._gather_values())
+        torch.foreach.sub_(self.pieces(delta), self._gather_values())
         delta.neg_()
         for vector in dict.fromkeys(copies):
             if self._only_model_changed():
@@ -447,9 +435,9 @@ class ModelVectors(Vectors):
         return delta
 
     @property
-    def era(self) -> int:
+    def weights_version(self) -> int:
         """How often the weights were recently replaced. New weights are not averaged with a neighbour's old ones."""
-        return self._eras if time.monotonic() < self._begun + ERA_SECONDS else 0
+        return self._latest_version if time.monotonic() < self._replaced_at + VERSION_SECONDS else 0
 
     def copy_to_model(self) -> None:
         """Copy `read`, the x of the last step, to the model."""
@@ -470,10 +458,10 @@ class ModelVectors(Vectors):
             is_ahead = self.is_stepping or self._stepped is not self._read_pieces or self.edits.loads
             if self._moves_at_copy == self.moves or is_ahead or self.has_moved():
                 return
-            writes = self._count_writes() - self._writes_at_step
+            writes = count_writes(self.parameters) - self._writes_at_step
             self.read.copy_(self.x)
             self._write_model()
-            self._writes_at_step = self._count_writes() - writes
+            self._writes_at_step = count_writes(self.parameters) - writes
             self._moves_at_copy = self.moves
 
     def _average_part(self, x: Tensor, x_tilde: Tensor, sent: Tensor, received: Tensor) -> float:
@@ -493,6 +481,6 @@ class ModelVectors(Vectors):
             for vector in (self.x, self.x_tilde, self.read):
                 vector.copy_(value)
             self.last = time.perf_counter()
-            self.later.clear()
+            self.chunk_times.clear()
         self._written = False
         self.copy_to_model()

@@ -223,7 +223,7 @@ class Group:
         places = dict(enumerate(all_gather((here, port), self._group)))
         for peer, place in places.items():
             averaging.locate(peer, place)
-        unconnected = averaging.missing({*places}, max(averaging.timeout, PROOF_SECONDS))
+        unconnected = averaging.wait_for_neighbours({*places}, max(averaging.timeout, PROOF_SECONDS))
         for rank, missing in enumerate(all_gather(unconnected, self._group)):
             if missing:
                 right = f"must name a network interface that connects all ranks: {rank} and {missing[0]} have no link"
@@ -280,7 +280,7 @@ class Guest:
         service.announce(averaging.connect(here))
         for peer, place in self._places.items():
             averaging.locate(peer, place)
-        averaging.missing({*self._places}, averaging.timeout)
+        averaging.wait_for_neighbours({*self._places}, averaging.timeout)
         return {*self._places, self.rank}
 
 

@@ -18,6 +18,7 @@ from unlocked.errors import SettingError
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.edits import hook_loads
 from unlocked.gossip.distributed.parameters import ModelVectors, ParameterWatch, list_optimised
+from unlocked.gossip.distributed.torch_internals import calls_step_hooks, count_writes, get_stored_values
 
 DDP_ADVICE = (
     "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"
@@ -90,7 +91,7 @@ class Steps:
 
         def before_load(index: int) -> None:
             if self._vectors.count_load(index):
-                self._averaging.freeze()  # or the old weights would reach neighbours that have loaded the new ones
+                self._averaging.pause()  # or the old weights would reach neighbours that have loaded the new ones
 
         self._load_hooks = hook_loads(self._model, self._vectors.parameters, before_load)
 
@@ -166,7 +167,7 @@ class Steps:
         if not self._inside:
             used = [p for p in self._vectors.parameters if p.grad is not None]
             smallest = min(used, key=Tensor.numel, default=None)
-            self._used_gradient = None if smallest is None else (smallest, smallest.grad, smallest.grad._version)
+            self._used_gradient = None if smallest is None else (smallest, smallest.grad, count_writes([smallest.grad]))
             self._after()
 
     def _is_step_made(self) -> bool:
@@ -182,7 +183,7 @@ class Steps:
             return self._loop_may_step
         self._loop_may_step = True
         p, grad, version = used
-        same = p.grad is grad and grad._version == version
+        same = p.grad is grad and count_writes([grad]) == version
         return same or not any(map(has_gradient, self._vectors.parameters))
 
     def close(self) -> None:
@@ -191,13 +192,6 @@ class Steps:
         for hook in self._hooks + self._load_hooks:
             hook.remove()
         self._hooks = []
-
-
-def get_stored_values(gradient: Tensor) -> Tensor:
-    """Return a dense gradient as it is, and the stored values of a sparse one."""
-    if gradient.layout == torch.strided:
-        return gradient
-    return gradient._values() if gradient.is_sparse else gradient.values()
 
 
 def has_gradient(p: Tensor) -> bool:
@@ -217,7 +211,7 @@ def unwrap_optimizer(optimizer: Any) -> torch.optim.Optimizer | None:
 
     Returns None if there is none.
     """
-    while optimizer is not None and not hasattr(optimizer, "_optimizer_step_post_hooks"):
+    while optimizer is not None and not calls_step_hooks(optimizer):
         optimizer = getattr(optimizer, "optimizer", None)
     return optimizer
 

@@ -9,9 +9,10 @@ ever waits for a higher rank, so workers cannot wait for each other in a circle.
 
 A message is a `HEAD` (type, chunk, two numbers, a flag). The bytes of the chunk follow an `OFFER` and an `ANSWER`.
 
-- `STATUS` (era, or `AWAY` if it takes no part; averagings that it has asked for). It is sent when it changes and after
-  a silence, so a link on which no byte arrives within the timeout is broken, however long an averaging takes.
-- `OFFER` (era; answers applied so far; whether the chunk is uncompressed).
+- `STATUS` (`weights_version`, or `AWAY` if it takes no part; averagings that it has asked for). It is sent when it
+  changes and after a silence, so a link on which no byte arrives within the timeout is broken, however long an
+  averaging takes.
+- `OFFER` (`weights_version`; answers applied so far; whether the chunk is uncompressed).
 - `ANSWER` (microseconds that the offer had to wait), or `REFUSAL` if the status has changed meanwhile.
 - `APPLIED` (answers applied so far; whether this completes an averaging; whether the higher rank asked for that).
 """
@@ -48,7 +49,7 @@ class Offer(NamedTuple):
 
     data: np.ndarray
     exact: bool
-    era: int
+    weights_version: int
     time: float  # when it was sent or received
 
 
@@ -73,13 +74,13 @@ class Turns:
 class Owner(Protocol):
     """What a stream needs of its worker's `Averaging`."""
 
-    frozen: bool
+    is_paused: bool
     timeout: float
     turns: Turns
     useful_cpu: float
 
     def cuda_stream_context(self) -> contextlib.AbstractContextManager[Any]: ...
-    def completed(self, peer: int, distance: float, seconds: float | None) -> None: ...
+    def count_stream_averaging(self, peer: int, distance: float, seconds: float | None) -> None: ...
     def fail(self, error: Exception) -> None: ...
 
 
@@ -110,7 +111,7 @@ class Stream:
 
     @property
     def is_open(self) -> bool:
-        """Whether both ends take part in averagings, in the same era."""
+        """Whether both ends take part in averagings, with the same version of the weights."""
         return self._peer_status[0] == self._status()[0] != AWAY
 
     @property
@@ -146,7 +147,7 @@ class Stream:
                 self._abandon()
 
     def _status(self) -> tuple[int, int]:
-        return AWAY if self._owner.frozen else self._vectors.era, self._completed[0] + self.due
+        return AWAY if self._owner.is_paused else self._vectors.weights_version, self._completed[0] + self.due
 
     def _send_all(self) -> None:
         try:
@@ -172,7 +173,7 @@ class Stream:
                 message = self._next_message()
             self._sending = bool(message)
             self._owner.useful_cpu += time.thread_time() - begun
-            if self._owner.frozen:
+            if self._owner.is_paused:
                 self._vectors.changed.notify_all()
         if message:
             self._sock.sendall(message)
@@ -220,7 +221,7 @@ class Stream:
         """Count an averaging. `is_ours`: whether this worker asked for it."""
         now = time.monotonic()
         self._completed[not is_ours] += 1
-        self._owner.completed(self._peer, self._distance, now - self._since if is_ours else None)
+        self._owner.count_stream_averaging(self._peer, self._distance, now - self._since if is_ours else None)
         self._distance = 0.0
         if is_ours:
             self.due = max(0, self.due - 1)
@@ -296,7 +297,7 @@ class Offering(Stream):
         parcel = self._offered[chunk] = Offer(ledger.pack(chunk, exact), exact, self._peer_status[0], time.monotonic())
         self._claimed.remove(chunk)
         self._confirmed = ledger.answers
-        return HEAD.pack(OFFER, chunk, parcel.era, ledger.answers, exact) + parcel.data.data
+        return HEAD.pack(OFFER, chunk, parcel.weights_version, ledger.answers, exact) + parcel.data.data
 
     def _handle_message(self, word: bytes, chunk: int, first: int, second: int, flag: bool, data: np.ndarray) -> None:
         if word not in (ANSWER, REFUSAL) or flag != self._offered[chunk].exact:
@@ -347,13 +348,17 @@ class Answering(Stream):
 
     def _next_message(self) -> bytes:
         turns = self._owner.turns
-        era = self._sent_status and self._sent_status[0]
-        ready = (chunk for chunk, parcel in self._waiting.items() if parcel.era != era or turns.has(chunk, self))
+        version = self._sent_status and self._sent_status[0]
+        ready = (
+            chunk
+            for chunk, parcel in self._waiting.items()
+            if parcel.weights_version != version or turns.has(chunk, self)
+        )
         if (chunk := next(ready, None)) is None:
             return b""
         parcel = self._waiting.pop(chunk)
         turns.release(chunk, self)
-        if parcel.era != era:
+        if parcel.weights_version != version:
             return HEAD.pack(REFUSAL, chunk, 0, 0, parcel.exact)
         waited = int(1e6 * (time.monotonic() - parcel.time))
         packed = self._ledger.pack(chunk, parcel.exact)

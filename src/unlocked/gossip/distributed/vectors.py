@@ -55,18 +55,18 @@ class Vectors:
         self.read = start.clone()  # the x at which the current gradient is taken
         self.unit = float("inf")
         self.last = time.perf_counter()
-        self.later: dict[int, tuple[int, float]] = {}  # end and time of chunks that are later than `last`, by start
+        self.chunk_times: dict[int, tuple[int, float]] = {}  # end and time of those later than `last`, by start
         self.share = 1.0  # of the rate of averagings that is achieved; the mixing slows down with it
         self.averagings = self.moves = 0  # `moves` also counts single chunks
         self.distance = math.nan  # squared distance to the last neighbour before the averaging, if it is measured
-        self.replaced = 0  # how often x has jumped to other weights
+        self.replacements = 0  # how often x has jumped to other weights
         self.layout = ""  # workers average only if theirs are equal
         self.changed = threading.Condition()  # its lock guards the vectors
         self._queued = torch.cuda.Event() if start.is_cuda else None
 
     @property
-    def era(self) -> int:
-        """The number of the current era. Two workers average only if they are in the same era."""
+    def weights_version(self) -> int:
+        """A number that rises when the weights are replaced. Two workers average only if theirs are equal."""
         return 0
 
     @contextmanager
@@ -95,14 +95,14 @@ class Vectors:
         now = time.perf_counter()
         total = 0.0
         done = 0
-        for start, (stop, last) in sorted(self.later.items()):
+        for start, (stop, last) in sorted(self.chunk_times.items()):
             if start > done:
                 total += self._mix_range(now - self.last, then, *(vector[done:start] for vector in vectors))
             total += self._mix_range(now - last, then, *(vector[start:stop] for vector in vectors))
             done = stop
         total += self._mix_range(now - self.last, then, *([vector[done:] for vector in vectors] if done else vectors))
         self.last = now
-        self.later.clear()
+        self.chunk_times.clear()
         return total
 
     def _mix_range(self, seconds: float, then: Callable[..., float | None] | None, *vectors: Tensor) -> float:
@@ -119,9 +119,9 @@ class Vectors:
     def _mix_chunk(self, span: slice, then: Callable[..., float | None], *others: Tensor) -> float:
         """Mix x and x_tilde of one chunk up to now, and call `then` with them and the equally long `others`."""
         now = time.perf_counter()
-        (_, last) = self.later.get(span.start, (0, self.last))
+        (_, last) = self.chunk_times.get(span.start, (0, self.last))
         if self.constants.momentum:
-            self.later[span.start] = span.stop, now
+            self.chunk_times[span.start] = span.stop, now
         return self._mix_range(now - last, then, self.x[span], self.x_tilde[span], *others)
 
     def start_gradient(self) -> int:
@@ -202,10 +202,10 @@ class Vectors:
         if math.isfinite(distance):
             self.distance = distance
 
-    def copies(self) -> tuple[Tensor, Tensor, Tensor, float]:
+    def copy_to_cpu(self) -> tuple[Tensor, Tensor, Tensor, float]:
         """Return CPU copies of x, x_tilde and m as of the last event, and `age()`. Without momentum, x_tilde is x."""
         with self.locked():
-            if self.later:
+            if self.chunk_times:
                 self.mix()
             x = self.x.clone()
             m = self.m.clone()
@@ -230,4 +230,4 @@ class Vectors:
         with self.locked():
             self.unit = unit
             self.last = time.perf_counter() - age * unit
-            self.later.clear()
+            self.chunk_times.clear()

@@ -22,7 +22,7 @@ from unlocked.errors import SettingError
 from unlocked.gossip.frameworks.worker import take_over_launch
 
 _LOADERS = itertools.count()
-_PATIENCE = timedelta(minutes=30)  # as for torch's own process groups
+_SEED_TIMEOUT = timedelta(minutes=30)  # as for torch's own process groups
 
 
 def shard_loader(accelerator: Accelerator, loader: Any, device_placement: bool | None = None) -> Any:
@@ -74,7 +74,7 @@ def _agree_on_seed(accelerator: Accelerator, sampler: Any) -> int:
             seed = torch.initial_seed()
         store.set(key, str(seed))
     try:
-        store.wait([key], _PATIENCE)
+        store.wait([key], _SEED_TIMEOUT)
     except dist.DistError:
         raise SettingError("loader", key, "was not prepared by rank 0: all ranks prepare the same loaders") from None
     return int(store.get(key))

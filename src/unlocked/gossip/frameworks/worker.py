@@ -30,7 +30,7 @@ def take_over_launch() -> tuple[dist.Store, int, int, int]:
     """Return a store that all ranks share, this rank, their number and the local rank. Hide them from frameworks."""
     place = launcher.set_rank_variables()
     if dist.is_initialized():
-        store, rank, workers = dist.distributed_c10d._get_default_store(), dist.get_rank(), dist.get_world_size()
+        store, rank, workers = dist.group.WORLD.get_group_store(), dist.get_rank(), dist.get_world_size()
     else:
         store, rank, workers = next(dist.rendezvous("env://")) if place else (dist.HashStore(), 0, 1)
     if workers > 1:

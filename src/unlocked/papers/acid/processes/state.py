@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Any
 
-# A worker between two gradients, on the CPU: `x`, `x_tilde`, `m` and `age` as `Vectors.copies` returns them, the
+# A worker between two gradients, on the CPU: `x`, `x_tilde`, `m` and `age` as `Vectors.copy_to_cpu` returns them, the
 # averagings that it has `owed`, its model's `buffers`, and its `tally` as a dictionary.
 State = dict[str, Any]
 

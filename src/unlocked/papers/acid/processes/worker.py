@@ -142,7 +142,7 @@ class Worker:
         self.vectors.averagings = self._averagings = tally.averagings
         self.networks.restore([state["buffers"]])
         averaging = self.averaging
-        averaging.skip(tally.steps)
+        averaging.skip_draws(tally.steps)
         averaging.owed = state["owed"]
         averaging.asked.update(dict(enumerate(tally.asked)))
         averaging.answered.update(dict(enumerate(tally.answered)))
@@ -180,7 +180,7 @@ class Worker:
         """Connect to the neighbours, and return those still missing after hanging workers were dropped."""
         for peer, (host, port) in places:
             self.averaging.locate(peer, (host, port))
-        return self.averaging.missing({*dict(places)}, 2 * self.averaging.timeout)
+        return self.averaging.wait_for_neighbours({*dict(places)}, 2 * self.averaging.timeout)
 
     def resume(self, unit: float) -> None:
         """Take part in averagings, and let time pass with `unit` seconds per gradient."""
@@ -195,8 +195,8 @@ class Worker:
         for _ in range(gradients):
             with self.averaging.changed:
                 self.averaging.changed.wait_for(lambda: not self.averaging.must_wait())
-            if self.averaging.down:
-                raise MachineError(f"its gossip has ended: {self.averaging.down}")
+            if self.averaging.stop_reason:
+                raise MachineError(f"its gossip has ended: {self.averaging.stop_reason}")
             tally.idle_seconds += time.perf_counter() - self._stepped_at
             self._is_computing = True
             read = self.vectors.start_gradient()
@@ -225,7 +225,7 @@ class Worker:
     def halt(self) -> State:
         """Complete the averaging under way, refuse further ones, and return this worker's state."""
         self.averaging.hold()
-        x, x_tilde, m, self._age = self.vectors.copies()
+        x, x_tilde, m, self._age = self.vectors.copy_to_cpu()
         rest = {"owed": self.averaging.owed, "buffers": self._copy_buffers(), "tally": self.update_tally()}
         return {"x": x, "x_tilde": x_tilde, "m": m, "age": self._age, **rest}
 
