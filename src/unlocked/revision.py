@@ -8,15 +8,19 @@ joins the name: `r0-1a2b3c4d5e6f7a8b`. So do the files of the plugins that the r
 
 import functools
 import hashlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from unlocked._utils.imports import follow_imports
 from unlocked._utils.paths import PACKAGE
 
-# One entry for each change of results: the settings of the runs that it affects, e.g. {"guess": "ntk", "span": True}.
-CHANGES: list[dict[str, Any]] = []
+# One entry for each change of results: settings or other attributes of the runs that it affects.
+CHANGES: list[dict[str, Any]] = [
+    {"may_have_slow_link": True, "in_turn": False},  # neighbours are taken in turn
+    {"may_have_slow_link": True, "method": "acid"},  # the momentum follows the rate that the link allows
+    {"is_limited_by_link": True},  # a rule's messages take the time of their own bytes
+]
 CHECKSUMS = PACKAGE / "training_files.sha256"
 # Imports of these folders and files are not followed: they change no result.
 _NOT_TRAINING = {"analysis", "items", "planning", "report", "store", "tracking", "workflow", "shipped", "cli.py"}
@@ -76,17 +80,18 @@ def select_edits(*modules: str) -> dict[str, str]:
     return {path: checksum for path, checksum in find_edits().items() if path in list_imported(*modules)}
 
 
-def count_changes(paper: str, get_setting: Callable[[str], Any]) -> int:
+def count_changes(run: object) -> int:
     """Return a run's revision: how many of the `CHANGES` affect it."""
-    return sum(
-        all((paper if name == "paper" else get_setting(name)) == value for name, value in change.items())
-        for change in CHANGES
-    )
+
+    def read(name: str) -> Any:
+        return functools.reduce(lambda owner, part: getattr(owner, part, None), name.split("."), run)
+
+    return sum(all(read(name) == value for name, value in change.items()) for change in CHANGES)
 
 
-def name_code(paper: str, get_setting: Callable[[str], Any], edits: Mapping[str, str], plugins: Sequence[str]) -> str:
-    """Return the name of a run's code, given its paper, its settings, its edits and the digests of its plugins."""
-    parts = [f"r{count_changes(paper, get_setting)}"]
+def name_code(run: object, edits: Mapping[str, str], plugins: Sequence[str]) -> str:
+    """Return the name of a run's code, given its edits and the digests of its plugins."""
+    parts = [f"r{count_changes(run)}"]
     if edits:
         parts.append(digest(*edits, *edits.values()))
     return "-".join([*parts, *plugins])

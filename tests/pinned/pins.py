@@ -109,7 +109,7 @@ def renew_trainings():
     for name in list_trainings():
         run = build_run(name)
         measured = train_golden(name)
-        if revisions.get(name) != (number := revision.count_changes(run.paper, run.get)):
+        if revisions.get(name) != (number := revision.count_changes(run)):
             trainings[name], revisions[name] = measured, number
         elif changed := find_changed_metrics(measured, trainings[name]):
             sys.exit(f"{name} has another {', '.join(changed)}: if that is intended, add to CHANGES in revision.py")

@@ -195,6 +195,7 @@ def test_setting_errors_can_be_pickled() -> None:
 BESIDE = {
     "fixed_count": {"pairing": "availability"},
     "in_turn": {"pairing": "availability"},
+    "wait": {"pairing": "availability"},
     "span_cutoff": {"span": True},
     "data.concentration": {"data.partition": "dirichlet"},
     "clock.variation": {"clock.law": "gamma"},

@@ -349,7 +349,7 @@ class Run(Settings):
     @functools.cached_property
     def code(self) -> str:
         """The name of the code that decides the run's results, see `revision`."""
-        return revision.name_code(self.paper, self.get, self.find_edits(), [*map(digest_entry, self.list_plugins())])
+        return revision.name_code(self, self.find_edits(), [*map(digest_entry, self.list_plugins())])
 
     @functools.cached_property
     def id(self) -> str:

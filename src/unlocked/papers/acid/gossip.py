@@ -9,6 +9,7 @@ from unlocked import seeding
 from unlocked.gossip import topology
 from unlocked.gossip.disagreement import Disagreement
 from unlocked.gossip.momentum import Constants
+from unlocked.gossip.schedule import limit_rate
 from unlocked.gossip.simulator import Engine, consensus
 from unlocked.papers.acid import common
 from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum, NetworkRun
@@ -16,12 +17,12 @@ from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
 
-def compute_constants(run: AcidRun) -> Constants:
-    """Return the constants of the run's method for its graph and communication rate."""
+def compute_constants(run: AcidRun, message: float = 0.0) -> Constants:
+    """Return the constants of the run's method for its graph, and the rate that messages of this duration allow."""
     if not (isinstance(run, Momentum) and isinstance(run, Gossip)):
         return Constants.baseline()
     graph = topology.build(run.graph, run.workers, run.seed)
-    return Constants.accelerated(*topology.chi(graph, run.rate), run.strength)
+    return Constants.accelerated(*topology.chi(graph, limit_rate(run.rate, message)), run.strength)
 
 
 def get_dynamics(run: AcidRun) -> str:

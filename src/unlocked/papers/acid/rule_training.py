@@ -2,22 +2,26 @@
 
 import copy
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 import networkx as nx
 import numpy as np
 from torch import Tensor
-from torch.utils._pytree import tree_leaves, tree_map_only
+from torch.utils._pytree import tree_map_only
 
 from unlocked import optim, registry
-from unlocked.gossip import rules, topology
+from unlocked.gossip import rules, schedule, topology
+from unlocked.gossip.clock import message_time
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.options import parse_options
 from unlocked.gossip.simulator import Engine
 from unlocked.gossip.workers import GradientSource
-from unlocked.papers.acid.settings import Baseline
+from unlocked.papers.acid import common
+from unlocked.papers.acid.settings import RuleRun
 from unlocked.papers.acid.training import GossipTraining
+from unlocked.papers.base import spans
 from unlocked.vision.data import Dataset
 
 
@@ -28,17 +32,44 @@ def _is_plain(value: Any) -> bool:
     return value is None or type(value) in (Tensor, bool, int, float, str)
 
 
-class _RuleEngine(Engine):
-    """Takes over the vectors of an engine, and leaves their updates to one instance of the run's rule per worker."""
+def _count_bytes(message: Any) -> int:
+    """Return the size of a message. A Python number counts as 8 bytes, and the keys of a dict as none."""
+    match message:
+        case Tensor(is_sparse=True):
+            return _count_bytes([message.coalesce().indices(), message.coalesce().values()])
+        case Tensor() | np.ndarray() | np.generic():
+            return message.nbytes
+        case bytes() | bytearray() | str():
+            return len(message)
+        case int() | float():
+            return 8
+        case Mapping():
+            return _count_bytes(message.values())
+        case Iterable():
+            return sum(map(_count_bytes, message))
+    return 0 if message is None else _count_bytes(message.__getstate__())
 
-    def __init__(self, engine: Engine, run: Baseline) -> None:
-        vars(self).update(vars(engine), together=False)
-        self.stack = self.x.new_empty(min(self.group_size, run.workers) if self.batched else 0, self.x.shape[1])
+
+class _RuleEngine(Engine):
+    """An engine that leaves the updates of its vectors to one instance of the run's rule per worker."""
+
+    can_join_updates = False
+
+    def __init__(self, run: RuleRun, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
         self._name = run.method
-        self.sent = 0  # bytes of the tensors in all messages
         graph = topology.build(run.graph, run.workers, run.seed)
-        rule: Any = functools.partial(rules.RULES[run.method], **parse_options(run.method, run["options"]))
-        self._workers = [rule(x.clone(), graph.copy(), run.rate, rank) for rank, x in enumerate(self.x)]
+        rule: Any = functools.partial(rules.RULES[run.method], **parse_options(run.method, run.options))
+        size = 0
+        if run.clock.bandwidth:  # a worker that is thrown away tells the size of the first messages
+            trial = rule(self.x[0].clone(), graph.copy(), run.rate, 0)
+            trial.elapse(1.0)
+            trial.descend(self.x[0].clone(), run.optim.lr)
+            size = _count_bytes(trial.send())
+        self.sizes = np.full(run.workers, size)  # bytes of each worker's last message
+        self.sent = 0  # bytes of all messages
+        rate = schedule.limit_rate(run.rate, message_time(run.clock, size))
+        self._workers = [rule(x.clone(), graph.copy(), rate, rank) for rank, x in enumerate(self.x)]
         self.state()  # refuses now what a checkpoint would refuse later
 
     def _call(self, rank: int, method: str, *arguments: Any, publish: bool = True) -> Any:
@@ -69,7 +100,8 @@ class _RuleEngine(Engine):
             for rank in pair:
                 self._call(rank, "elapse", time - float(self.last[rank]))
             messages = [copy.deepcopy(self._call(rank, "send")) for rank in pair]
-            self.sent += sum(leaf.nbytes for leaf in tree_leaves(messages) if isinstance(leaf, Tensor | np.ndarray))
+            self.sizes[pair] = [*map(_count_bytes, messages)]
+            self.sent += int(self.sizes[pair].sum())
             for rank, message in zip(pair, reversed(messages), strict=True):
                 self._call(rank, "receive", message)
         self.last[i] = self.last[j] = times
@@ -100,28 +132,105 @@ class _RuleEngine(Engine):
             vars(worker).update(tree_map_only(Tensor, lambda tensor: tensor.to(self.x.device), copy.deepcopy(saved)))
 
 
-class RuleTraining(GossipTraining):
-    """Network training by a registered rule."""
+class _LiveEvents:
+    """The events of a rule on a link with a bandwidth. They are drawn as it trains, as its messages decide them.
 
+    A message's content is made when its averaging ends. So the averaging takes as long as the larger of the two that
+    its workers sent last: each is paid for once, and with a constant size the events are those of a `Schedule`.
+    """
+
+    def __init__(self, run: RuleRun, engine: _RuleEngine) -> None:
+        self._run = run
+        self._engine = engine
+        self._rates: list[list[float]] = [[] for _ in range(run.workers)]
+        engine.sgd = replace(engine.sgd, worker_rates=self._rates)
+        self.averagings: list[int] = []  # their number before each gradient
+        self._durations: list[float] = []  # of the averagings that have begun
+        self._replayed: Iterator[float] = iter(())
+        # Also a rule with small messages is paired as the whole parameters would be, like the methods beside it.
+        largest = message_time(run.clock, max(engine.x[0].nbytes, engine.sizes[0]))
+        in_turn = run.in_turn or schedule.is_slow(run.clock, run.rate, largest)
+        graph = topology.build(run.graph, run.workers, run.seed)
+        pairing = run.fixed_count, in_turn, run.wait
+        events = schedule.EventStream(
+            graph, run.rate, run.total_gradients, run.seed, run.clock, self._time_averaging, *pairing
+        )
+        self._events = self._follow(events)
+
+    def _time_averaging(self, i: int, j: int) -> float:
+        size = int(self._engine.sizes[[i, j]].max())
+        self._durations.append(next(self._replayed, message_time(self._run.clock, size)))
+        return self._durations[-1]
+
+    def _follow(self, events: schedule.EventStream) -> Iterator[schedule.Event]:
+        """Yield the events, count them, and give each gradient its learning rate."""
+        for number, (time, i, j) in enumerate(events):
+            if j < 0:
+                gradients = len(self.averagings)
+                step = gradients if self._run.schedule_count == "global" else len(self._rates[i]) * self._run.workers
+                self._rates[i].append(common.learning_rate(self._run, step))
+                self.averagings.append(number - gradients)
+            yield time, i, j
+
+    def advance(self, gradients: int, source: GradientSource) -> Iterator[None]:
+        """Execute the events up to so many more gradients, and yield after each of these."""
+        for _ in range(gradients):
+            time, i, j = next(self._events)
+            while j >= 0:
+                self._engine.communicate(np.array([i]), np.array([j]), np.array([time]))
+                time, i, j = next(self._events)
+            self._engine.compute(np.array([i]), np.array([time]), source)
+            yield
+
+    def state(self) -> dict[str, Any]:
+        return {"sizes": self._engine.sizes.tolist(), "durations": self._durations}
+
+    def restore(self, state: dict[str, Any]) -> None:
+        """Skip the events that the engine, which is restored first, has executed."""
+        self._engine.sizes[:] = state["sizes"]
+        self._replayed = iter([*state["durations"]])
+        while len(self.averagings) < self._engine.steps.sum():
+            next(self._events)
+
+
+class RuleTraining(GossipTraining):
+    """Network training by a registered rule. With a bandwidth, a step is one gradient instead of a level."""
+
+    run: RuleRun
     engine: _RuleEngine
 
-    def __init__(self, run: Baseline, data: Dataset) -> None:
+    def __init__(self, run: RuleRun, data: Dataset) -> None:
         super().__init__(run, data)
-        self.engine = _RuleEngine(self.engine, run)
+        self._live = _LiveEvents(run, self.engine) if run.clock.bandwidth else None
+        self._gradients = spans(run.total_gradients, run.evaluation.points)
         self._sent = [0] * self.spans  # bytes, up to each evaluation
 
+    def _choose_engine(self, is_compiled: bool) -> Callable[..., Engine]:
+        return functools.partial(_RuleEngine, self.run)
+
+    def length(self, span: int) -> int:
+        return len(self._gradients[span]) if self._live else super().length(span)
+
     def advance(self, span: int, skip: int) -> Iterator[None]:
-        for _ in super().advance(span, skip):
+        steps = self._live.advance(self.length(span) - skip, self.source) if self._live else super().advance(span, skip)
+        for _ in steps:
             self._sent[span] = self.engine.sent
             yield
 
-    def _count_bytes(self, communications: np.ndarray) -> np.ndarray:
-        return np.array(self._sent)
+    def counts(self) -> dict[str, Any]:
+        counts = super().counts()
+        counts["traffic"] = [
+            [gradients, self._live.averagings[gradients - 1] if self._live else averagings, sent]
+            for (gradients, averagings, _), sent in zip(counts["traffic"], self._sent, strict=False)
+        ]
+        return counts
 
     def state(self) -> dict[str, Any]:
-        return super().state() | {"sent": self._sent}
+        return super().state() | {"sent": self._sent} | (self._live.state() if self._live else {})
 
     def restore(self, state: dict[str, Any]) -> None:
         super().restore(state)
         self._sent = [*state.get("sent", self._sent)]
         self.engine.sent = max(self._sent)
+        if self._live:
+            self._live.restore(state)

@@ -2,7 +2,7 @@
 
 import itertools
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import numpy as np
@@ -59,8 +59,7 @@ def is_batched(run: Baseline, model: nn.Module, size: int) -> bool:
 
 def _draw_events(run: Baseline | AveragingBaseline, gradients: int, **options: Any) -> Schedule:
     """Return the schedule of a run with so many gradients over all workers."""
-    if run.fixed_count or run.in_turn:
-        options |= {"fixed_count": run.fixed_count, "in_turn": run.in_turn}
+    options |= {name: True for name in ("fixed_count", "in_turn", "wait") if run.get(name)}
     graph = topology.build(run.graph, run.workers, run.seed)
     return schedules.PAIRINGS[run.pairing](graph, run.rate, gradients, run.seed, clock=run.clock, **options)
 
@@ -111,13 +110,14 @@ class GossipTraining(Simulated):
         self.data = data
         model = common.build_model(run, data)
         start = common.initial_parameters(run, data, model)
-        events = _draw_events(run, run.total_gradients, message=clocks.message_time(run.clock, 4 * len(start)))
+        message = clocks.message_time(run.clock, start.nbytes)
+        events = _draw_events(run, run.total_gradients, message=message)
         computes = torch.from_numpy(events.i[events.kind == GRADIENT]) if run.schedule_count == "global" else None
         sgd = common.build_sgd(run, model, int(events.gradients_per_worker().max()), computes)
         batched = not run.runtime.compile and is_batched(run, model, len(start))
-        engine = (CompiledEngine if not batched and choose_compiling(run) else Engine)(
+        engine = self._choose_engine(is_compiled=not batched and choose_compiling(run))(
             start.repeat(run.workers, 1),
-            gossip.compute_constants(run),
+            gossip.compute_constants(run, message),
             sgd,
             dynamics=gossip.get_dynamics(run),
             batched=batched,
@@ -131,6 +131,9 @@ class GossipTraining(Simulated):
         self.measures = gossip.Measures(run, model, data)
         cuts = events.cut(list_evaluation_points(events.gradients, run.evaluation.points))
         super().__init__(events, cuts, engine, self.networks)
+
+    def _choose_engine(self, is_compiled: bool) -> Callable[..., Engine]:
+        return CompiledEngine if is_compiled else Engine
 
     def advance(self, span: int, skip: int) -> Iterator[None]:
         with self.streams.prefetching(self.data, self._foresee_steps(span, skip, self.engine.steps.tolist())):
@@ -161,12 +164,8 @@ class GossipTraining(Simulated):
     def counts(self) -> dict[str, Any]:
         ends = [cut.stop - 1 for cut in self.cuts]
         gradients, communications = (np.cumsum(self.events.kind == kind)[ends] for kind in (GRADIENT, COMMUNICATION))
-        traffic = np.stack([gradients, communications, self._count_bytes(communications)], 1)
+        traffic = np.stack([gradients, communications, 2 * self.engine.x[0].nbytes * communications], 1)
         return super().counts() | {"traffic": traffic[gradients <= self.gradients].tolist()}
-
-    def _count_bytes(self, communications: np.ndarray) -> np.ndarray:
-        """Return the bytes sent up to each evaluation. In an averaging, both workers send their parameters."""
-        return 2 * self.engine.x[0].nbytes * communications
 
     build_model = staticmethod(common.build_model)
 
