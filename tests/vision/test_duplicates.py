@@ -52,11 +52,26 @@ def test_no_copy_of_a_training_image_validates(limit, tmp_path):
     assert train.isdisjoint(validation)
 
 
-def test_a_test_set_with_training_images_is_refused_with_their_names(tmp_path):
+def test_images_of_the_test_set_are_left_out_of_the_training(tmp_path, capsys):
+    for seed in range(12):
+        save_noise(tmp_path, f"{'train' if seed < 10 else 'test'}/{'ab'[seed % 2]}/{seed}.png", seed)
+    train, test = load_sides(tmp_path)
+    save_noise(tmp_path, "train/a/shared.bmp", 10)
+    save_noise(tmp_path, "train/b/mislabelled.png", 10)
+    (tmp_path / "pets/train/a/broken.png").write_bytes(b"\x89PNG")
+    assert load_sides(tmp_path) == [train, test]
+    assert "shared.bmp" in capsys.readouterr().err
+    assert "2 images" in data.load("folder:pets", tmp_path).copies
+    assert all(side <= train for side in load_sides(tmp_path, validation=0.5))
+    (tmp_path / "pets/train/a/broken.png").unlink()
+    assert data.describe_local_copy("folder:pets", str(tmp_path)).train == 10
+
+
+def test_a_class_whose_training_images_are_all_tested_on_is_refused(tmp_path):
     for seed, name in enumerate(("train/a/0.png", "train/b/1.png", "test/a/2.png")):
         save_noise(tmp_path, name, seed)
     save_noise(tmp_path, "test/b/3.bmp", 1)
-    with pytest.raises(DataError, match=r"test/b/3\.bmp = .*train/b/1\.png$"):
+    with pytest.raises(DataError, match="class b"):
         data.load("folder:pets", tmp_path)
 
 

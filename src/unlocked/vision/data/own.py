@@ -1,6 +1,7 @@
 """Reads a user's own images: numbers their classes, holds out a test set if there is none, and scales them once.
 
-A benchmark is refused if one file is wrong. Of own images, those that no viewer could show are left out and named.
+A benchmark is refused if one file is wrong. Of own images, those that no viewer could show are left out and named,
+and so are training images that the test set has too.
 """
 
 import dataclasses
@@ -44,7 +45,7 @@ class OwnImages(images.EncodedImages):
         """Numbers of training and test images, with those that only decoding will show to be unreadable."""
         count = len(self.labels["train"])
         if self.test is not None:
-            return count, len(self.labels["test"])
+            return count - int(self._is_tested_on.sum()), len(self.labels["test"])
         held = int(self._hold_out(np.ones(count, bool)).sum())
         return count - held, held
 
@@ -75,6 +76,12 @@ class OwnImages(images.EncodedImages):
             )
             for name, part in self.parts.items()
         }
+
+    @functools.cached_property
+    def _is_tested_on(self) -> np.ndarray:
+        """For each training image, whether the user's test set has an identical one."""
+        tested = {*self._pixel_digests.get("test", ())} - {""}
+        return np.array([digest in tested for digest in self._pixel_digests["train"]], bool)
 
     def _load_value(self, part: Encoded, name: str, compute: Callable[[], Any]) -> Any:
         return disk_cache.load_value(part.files, self.folder, name, compute, is_editable=True)
@@ -107,6 +114,13 @@ class OwnImages(images.EncodedImages):
                 parts += [(pixels[~held], labels[~held]), (pixels[held], labels[held])]
                 digests.append(shown[~held])
                 notes.append("a fifth held out for testing")
+            elif name == "train" and self._is_tested_on.any():
+                kept = ~self._is_tested_on[is_shown]
+                parts.append((pixels[kept], labels[kept]))
+                digests.append(shown[kept])
+                notes.append(
+                    f"{plural(int(self._is_tested_on.sum()), 'image')} of the test set left out of the training"
+                )
             else:
                 parts.append((pixels, labels))
                 digests.append(shown)
@@ -131,18 +145,17 @@ class OwnImages(images.EncodedImages):
         if self.guess:
             say(f"{self.source}: {self.guess}")
         self._check_losses()
-        self._refuse_shared_images()
+        self._check_shared_images()
 
-    def _refuse_shared_images(self) -> None:
-        trained = {digest: row for row, digest in enumerate(self._pixel_digests["train"]) if digest}
-        pairs = [
-            f"{self._name_image('test', row)} = {self._name_image('train', trained[digest])}"
-            for row, digest in enumerate(self._pixel_digests.get("test", ()))
-            if digest in trained
-        ]
-        if pairs:
-            problem = f"the training set has images identical to {plural(len(pairs), 'test image')}"
-            raise DataError(f"{self.source}: {problem}: remove them from one of the two: {_name_some(pairs)}")
+    def _check_shared_images(self) -> None:
+        """Name the training images that the test set has too. Refuse a class that would have no others."""
+        if not (rows := np.flatnonzero(self._is_tested_on).tolist()):
+            return
+        if lost := sorted({*self.train.classes} - {*self.train.classes[~self._is_tested_on]}):
+            problem = f"all training images of the class {lost[0]} are also test images"
+            raise DataError(f"{self.source}: {problem}: add others, or remove the test set so that one is held out")
+        named = _name_some([self._name_image("train", row) for row in rows])
+        say(f"left out of the training, because the test set has the same: {plural(len(rows), 'image')}: {named}")
 
     def _check_losses(self) -> None:
         """Refuse images that would become blank, and warn if much is cropped. Judged on a sample."""
