@@ -231,6 +231,14 @@ def test_the_command_line_comes_before_the_file():
     assert {(run.scale, run.seed) for run in study.runs.values()} == {("quick", 7), ("quick", 100)}
 
 
+def test_a_sheet_is_found_beside_the_study():
+    Path("project").mkdir()
+    for path, epochs in (("project/own.csv", 50), ("own.csv", 1)):
+        Path(path).write_text(f"cells,seeds,workers,data.name,optim.epochs\n{GOSSIP['like']},0,16,digits,{epochs}\n")
+    Path("project/mine.yaml").write_text(yaml.safe_dump(GOSSIP | {"scale": "own.csv", "settings": {}}))
+    assert {run.optim.epochs for run in read_setup({"study": "project/mine.yaml"}).plan.runs.values()} == {50}
+
+
 def test_a_method_that_lacks_the_varied_setting_is_trained_once():
     study = set_up(GOSSIP | {"methods": {"a": {"method": "allreduce"}, "b": {}}, "vary": {"rate": [1, 2]}}).plan.study
     runs = {(arm.method, arm.column): arm.candidates for arm in study.arms}

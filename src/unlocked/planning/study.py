@@ -40,7 +40,7 @@ class StudyFile(Settings):
     methods: dict[str, Any] = setting(None, "the settings that each method changes, by its name", empty=dict)
     baseline: str | None = setting(None, "the method from which differences are taken; null: the first")
     plugins: tuple[str, ...] = setting((), "files beside the study, or modules, that register methods")
-    scale: str = setting("quick", "the scale that gives `like` its data and size")
+    scale: str = setting("quick", "the scale, or a sheet beside the study, that gives `like` its data and size")
     settings: dict[str, Any] = setting(None, "settings that all methods change", empty=dict)
     vary: dict[str, Any] = setting(None, "one setting, with a value for each column of the table", empty=dict)
     tune: dict[str, Any] = setting(None, "settings with the values that every method tries", empty=dict)
@@ -174,6 +174,7 @@ def read_study(path: Path) -> StudyFile:
             file,
             baseline=file.baseline or next(iter(file.methods)),
             plugins=tuple(str(path.parent / name) if name.endswith(".py") else name for name in file.plugins),
+            scale=str(path.parent / file.scale) if file.scale.lower().endswith(".csv") else file.scale,
             settings=flatten(file.settings),
             vary=_read_grid("vary", file.vary),
             tune=_read_grid("tune", file.tune),
