@@ -17,7 +17,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 from comparison import assert_same_record
-from unlocked import cli, plugins, registry
+from unlocked import cli, plugin_code, plugins, registry
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, guesses
 from unlocked.gossip import rules
@@ -66,7 +66,9 @@ def forget(tmp_path, monkeypatch):
         for table, entries in zip(tables, kept, strict=True):
             table.clear()
             table.update(entries)
-        for name in ("mine", "helper"):
+        plugin_code.READ_AT_IMPORT.clear()
+        plugin_code.READ_IN_TRAINING.clear()
+        for name in ("mine", "helper", "helper.part"):
             sys.modules.pop(name, None)
 
     yield restore
@@ -204,6 +206,36 @@ def test_edits_of_a_plugins_files_change_the_code_and_those_of_others_do_not(sta
     assert code_after("plot.py", "import helper") == first
     assert len({first, code_after("helper.py", "SCALE = 2"), code_after("mine.py", "SCALE = 2")}) == 3
     assert replace(paper).code == paper.code
+
+
+@pytest.mark.parametrize(
+    ("statement", "file"),
+    [
+        ("import helper.part", "helper/__init__.py"),
+        ("import sys; sys.path.insert(0, 'lib'); import helper", "lib/helper.py"),
+        (
+            "import os, sys; sys.path.insert(0, os.path.abspath('lib')); __import__('helper'); del sys.path[0]",
+            "lib/helper.py",
+        ),
+        ("import numpy; KEPT = numpy.loadtxt('lib/kept.txt')", "lib/kept.txt"),
+        ("open('log', 'a').write('x'); from helper import part", "lib/kept.txt"),
+    ],
+)
+def test_whatever_a_plugin_imports_or_opens_is_in_its_code(statement, file, forget):
+    def code_after(name, text):
+        forget()
+        Path(name).write_text(text)
+        plugins.load_plugins("mine.py")
+        return replace(paper, guess="own").code
+
+    ((paper, _),) = list_pairs(plan_of("", f"{GUESS} with guess=ntk"))
+    for name in ("helper/__init__.py", "lib/helper.py", "lib/kept.txt"):
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text("1")
+    Path("helper/part.py").write_text("import pathlib; KEPT = pathlib.Path('lib/kept.txt').read_text()")
+    first = code_after("mine.py", f"{HEAD}{statement}\nguesses.register(guesses.Guess('own', function=abs))")
+    assert code_after("lib/other.py", "1") == first
+    assert code_after(file, "2") != first
 
 
 def test_code_that_is_in_no_file_is_trained_again(capsys):

@@ -9,7 +9,7 @@ import traceback
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from pathlib import Path
 
-from unlocked import registry
+from unlocked import plugin_code, registry
 from unlocked.errors import SettingError, format_with_type
 
 LOADED: dict[str, str] = {}  # by the path of its file: how another process can name a plugin
@@ -30,7 +30,7 @@ def _load_plugin(name: str) -> None:
     if (folder := os.getcwd() if is_module else str(path.parent)) not in sys.path:
         sys.path.append(folder)  # for the plugin's own helpers
     try:
-        with registry.refusing_replacements():
+        with registry.refusing_replacements(), plugin_code.watching(plugin_code.READ_AT_IMPORT):
             if is_module:
                 LOADED[str(importlib.import_module(name).__file__)] = name
             elif str(path) not in LOADED:

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from unlocked._utils.imports import follow_imports
+from unlocked._utils.imports import follow, list_imports
 from unlocked._utils.paths import PACKAGE
 
 # One entry for each change of results: settings or other attributes of the runs that it affects.
@@ -66,11 +66,13 @@ def find_edits() -> dict[str, str]:
 def list_imported(*modules: str) -> frozenset[str]:
     """Return the files that a training imports, given the modules of its kind. Every reader of data counts."""
 
-    def is_training(path: Path) -> bool:
-        return _NOT_TRAINING.isdisjoint(path.relative_to(PACKAGE).parts)
+    def list_needed(path: Path) -> list[Path]:
+        imported = list_imports(path, [PACKAGE.parent])
+        own = (file for file in imported if file.is_relative_to(PACKAGE))
+        return [file for file in own if _NOT_TRAINING.isdisjoint(file.relative_to(PACKAGE).parts)]
 
     starts = [PACKAGE.joinpath(*name.split(".")[1:]).with_suffix(".py") for name in (*modules, _RUNNER)]
-    files = follow_imports([*starts, *PACKAGE.glob("vision/data/*.py")], [PACKAGE.parent], is_training)
+    files = follow([*starts, *PACKAGE.glob("vision/data/*.py")], list_needed)
     packages = {folder / "__init__.py" for path in files for folder in path.parents if folder.is_relative_to(PACKAGE)}
     return frozenset(path.relative_to(PACKAGE).as_posix() for path in files | packages)
 

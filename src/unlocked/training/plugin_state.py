@@ -23,7 +23,7 @@ from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import GlobalGenerators
 from unlocked.papers.run import Run
-from unlocked.plugin_code import list_files
+from unlocked.plugin_code import READ_IN_TRAINING, list_files, watching
 
 Saved = tuple[str, Any]  # the kind of a value, and its content as tensors and plain values
 _ATOMIC_TYPES = (type(None), bool, int, float, complex, str, bytes, torch.Size, torch.dtype, torch.device)
@@ -67,7 +67,8 @@ class PluginState:
         self._generators.seed(self._run.seed)
         before = self._read()
         try:
-            yield
+            with watching(READ_IN_TRAINING):
+                yield
         finally:
             _LAST_RUN[:] = [(self, before, self._read())]
 
