@@ -3,8 +3,9 @@
 #   docker run --rm unlocked test
 # Arguments after the image's name are passed to reproduce.py. To use an NVIDIA GPU, add --gpus all and device=cuda.
 FROM python:3.15-slim
+# Triton builds a small C module before its first kernel
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends git \
+    && apt-get install -y --no-install-recommends git gcc libc6-dev \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /unlocked
 COPY requirements.lock pyproject.toml setup.py README.md reproduce.py ./

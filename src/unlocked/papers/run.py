@@ -32,6 +32,7 @@ THROUGHPUT = {"cpu": 2.0e10, "cuda": 1.5e13}
 MOST = 1_000_000_000  # upper bound of integer settings without a narrower range
 OVERHEAD = {"cpu": 4.0e-4, "cuda": 4.0e-3}
 DECODING = 6.0e-3  # seconds in which one core decodes and crops a JPEG of ImageNet's usual size, 500 × 375 (measured)
+WORTH_COMPILING = 1000  # gradients; in shorter runs, compiling takes longer than it saves
 PROCESS_MB = 600  # memory of a process that has imported torch
 
 
@@ -102,7 +103,11 @@ class StepRuntime(NetworkRuntime):
     """Runtime settings of trainings in one process."""
 
     _: KW_ONLY
-    compile: bool = setting(False, "compile the whole step, and on a GPU replay it as a CUDA graph (not run on a GPU)")
+    compile: bool | None = setting(
+        None,
+        "compile the whole step, and on a GPU replay it as a CUDA graph; "
+        f"null: on a GPU, for runs of {WORTH_COMPILING:,} gradients or more",
+    )
 
 
 @dataclass(frozen=True)
@@ -291,6 +296,18 @@ class Run(Settings):
         """Number of processes in which the run computes."""
         return 1
 
+    @property
+    def wants_compiling(self) -> bool:
+        """Whether `runtime.compile` asks for the compiled step, by its value or by default."""
+        is_asked = getattr(self.runtime, "compile", False)
+        if is_asked is None:
+            return self.device != "cpu" and getattr(self, "total_gradients", 0) >= WORTH_COMPILING
+        return is_asked
+
+    @property
+    def is_compiled(self) -> bool:
+        return self.wants_compiling and not self.find_uncompilable()
+
     def find_uncompilable(self) -> str:
         """Return the part of the run's step that cannot be compiled, in words; empty if there is none."""
         return ""
@@ -364,11 +381,9 @@ class Run(Settings):
 
 def choose_compiling(run: Run) -> bool:
     """Return whether a run's step is compiled. If it should be and cannot, say so."""
-    is_asked = bool(run.get("runtime.compile"))
-    if is_asked and (part := run.find_uncompilable()):
-        say(f"{run.id} is not compiled, because of {part}")
-        return False
-    return is_asked
+    if run.wants_compiling and not run.is_compiled:
+        say(f"{run.id} is not compiled, because of {run.find_uncompilable()}")
+    return run.is_compiled
 
 
 @dataclass(frozen=True)

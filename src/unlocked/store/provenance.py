@@ -13,6 +13,8 @@ lazy import torch
 
 from unlocked._utils import paths
 
+NULL_GPU = "Null GPU"  # the model of the tests' GPU, which computes nothing
+
 
 @functools.cache
 def describe_process() -> dict[str, Any]:
@@ -58,7 +60,7 @@ def git_describe() -> str:
 
 
 def name_device(device: str) -> str:
-    """Return `cpu`, or the model of a GPU. Not run on a GPU."""
+    """Return `cpu`, or the model of a GPU."""
     return str(torch.cuda.get_device_properties(device).name) if device.startswith("cuda") else device
 
 

@@ -29,6 +29,7 @@ from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import flatten
 from unlocked.store import checkpoints, integrity, migrations
 from unlocked.store.catalogue import RUN_ID, list_folders
+from unlocked.store.provenance import NULL_GPU
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 REPLACED = (*integrity.FILES, "summary.json", "summary.json.new", integrity.WEIGHTS, integrity.COUNTS_FOR, "wandb")
@@ -51,6 +52,10 @@ class Record:
     run: Run
     history: pd.DataFrame  # tidy, columns as in HISTORY
     summary: dict[str, Any]
+
+    def __post_init__(self) -> None:
+        if any(leg["device"] == NULL_GPU for leg in self.summary["provenance"].get("legs", ())):
+            raise DataError(f"{self.folder} is no result: it was trained on the null GPU, which computes nothing")
 
     @property
     def run_id(self) -> str:

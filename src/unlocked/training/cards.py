@@ -1,4 +1,4 @@
-"""Spreads the trainings of one workflow over the GPUs of its machine. Not run on a GPU."""
+"""Spreads the trainings of one workflow over the GPUs of its machine. It has not run on several real ones."""
 
 import itertools
 import os

@@ -15,7 +15,6 @@ from unlocked._utils.console import say
 from unlocked._utils.units import human_time
 from unlocked.errors import DataError, Interrupted, format_with_type
 from unlocked.papers.base import Training
-from unlocked.papers.run import Run
 from unlocked.planning.migrations import FORMAT
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store import archive, checkpoints, integrity, migrations, provenance, record, small_states
@@ -23,6 +22,7 @@ from unlocked.training.plugin_state import PluginState
 from unlocked.training.recorder import Recorder, to_rows
 
 WRITER = ThreadPoolExecutor(1)
+ROOM = 1.25  # free memory that a copy needs, relative to its size: an evaluation may come while it is written
 
 
 class Checkpoint:
@@ -143,15 +143,16 @@ class Checkpoint:
         if self._writing and self._writing.done():
             self.wait()
         if stop or self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
-            self.save(span, done)
+            self.save(span, done, trains_on=not stop)
         if stop:
             raise Interrupted(stop)
 
-    def save(self, span: int, done: int) -> None:
+    def save(self, span: int, done: int, trains_on: bool = True) -> None:
         """Save a checkpoint. A GPU with room copies the state, and trains on while a thread writes it: see `wait`."""
         self.wait()
         state = self._collect_state(span, done)
-        if _has_room_for_copy(run := self.recorder.run):
+        run = self.recorder.run
+        if trains_on and self._has_room_for_copy:
             state |= {key: copy.deepcopy(state[key]) for key in ("training", "plugins")}
             stream = torch.cuda.Stream(run.device)
             stream.wait_stream(torch.cuda.current_stream(run.device))
@@ -159,6 +160,17 @@ class Checkpoint:
         else:
             self._write(state)
         self.saved = time.monotonic()
+
+    @functools.cached_property
+    def _has_room_for_copy(self) -> bool:
+        """Whether the state is on a GPU on which all tensors would fit a second time.
+
+        It is asked only once: later, torch keeps the first copy's memory for the next one, and none of it looks free.
+        """
+        run = self.recorder.run
+        if run.device == "cpu" or run.processes > 1:
+            return False
+        return bool(ROOM * torch.cuda.memory_allocated(run.device) < torch.cuda.mem_get_info(run.device)[0])
 
     def wait(self) -> None:
         """Wait for the checkpoint that is being written, if there is one, and raise the error of its thread."""
@@ -196,13 +208,6 @@ class Checkpoint:
     def _write(self, state: dict[str, Any]) -> None:
         self.latest = save_checkpoint(state, self.folder, self.latest)
         checkpoints.write_progress(self.latest, state)
-
-
-def _has_room_for_copy(run: Run) -> bool:
-    """Return whether a run's state is on a GPU on which all its tensors would fit a second time."""
-    if run.device == "cpu" or run.processes > 1:
-        return False
-    return bool(torch.cuda.memory_allocated(run.device) < torch.cuda.mem_get_info(run.device)[0])
 
 
 def save_checkpoint(state: dict[str, Any], folder: Path, previous: Path | None = None) -> Path:

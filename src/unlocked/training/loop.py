@@ -27,6 +27,7 @@ def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> No
         DataError: An intact checkpoint could not be restored.
     """
     recorder.data = data
+    recorder.fast_path = getattr(training, "fast_path", None)
     loop = _Loop(training, recorder, Checkpoint(training, recorder, data.checksum if data else ""))
     try:
         status = loop.train()
@@ -72,7 +73,7 @@ class _Loop:
             if self.pause.is_due(self.recorder.gradients, is_evaluated=True):
                 break
             self.checkpoint.save_if_due(self.span, 0)
-        self.checkpoint.save(self.span, self.done)
+        self.checkpoint.save(self.span, self.done, trains_on=False)
         return UNFINISHED
 
     def _advance(self) -> bool:

@@ -4,6 +4,7 @@
 """
 
 import contextlib
+import gc
 import itertools
 import math
 import resource
@@ -20,6 +21,7 @@ import torch
 
 from unlocked._utils.console import tell_workflow
 from unlocked.analysis.curve_check import Commentary, is_published
+from unlocked.compilation import FastPath
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.planning.shipped_files import UNFINISHED
@@ -95,6 +97,7 @@ class Recorder:
         self.stop = stop
         self.code = run.code
         self.data: Dataset | None = None
+        self.fast_path: FastPath | None = None
         self.saved: dict[str, Any] | None = None  # the summary in the latest checkpoint
         self.begin_leg(0)
         self.rows: list[dict[str, Any]] = []
@@ -143,6 +146,7 @@ class Recorder:
             "steps": [self._leg_start, self.gradients],
             **provenance.describe_process(),
             "device": provenance.name_device(self.run.device),
+            "step": str(self.fast_path or "plain"),
             "threads": self.run.runtime.threads,
             "cpu_seconds": round(time.process_time() - self._cpu_started, 3),
             "from_small_state": self._from_small,
@@ -241,6 +245,8 @@ def reset_peak_memory(device: str) -> None:
     with contextlib.suppress(OSError):
         CLEAR_REFS.write_text("5")
     if device.startswith("cuda") and torch.cuda.is_initialized():  # else there is no peak, and torch raises an error
+        gc.collect()  # the graphs of an earlier run hold their memory until then
+        torch.cuda.empty_cache()
         torch.cuda.reset_peak_memory_stats(device)
 
 

@@ -131,6 +131,8 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
     Another process may have trained the run while this one waited for the lock.
     """
     folder = folder_of(results, run)
+    if provenance.name_device(run.device) == provenance.NULL_GPU:
+        run, folder = _set_apart(run, folder)
     with explain_storage_errors(folder), lock(folder, stop):
         with suppress(OSError):
             folder.rmdir()  # Snakemake creates an empty folder before the job
@@ -152,6 +154,13 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
             recorder.close(1, {"status": UNFINISHED})
             raise
     return True
+
+
+def _set_apart(run: Run, folder: Path) -> tuple[Run, Path]:
+    """Return a run without W&B, and a folder that no catalogue lists and no real training continues."""
+    say(f"{run.id} is on the null GPU, which computes nothing: its numbers are made up, and are no result")
+    unlogged = dataclasses.replace(run, runtime=dataclasses.replace(run.runtime, wandb="disabled"))
+    return unlogged, folder.with_name(f"{folder.name}.null")
 
 
 def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -> None:

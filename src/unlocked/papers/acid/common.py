@@ -47,8 +47,14 @@ def initial_parameters(run: NetworkRun, data: Dataset, model: nn.Module) -> Tens
     """
     if getattr(run, "init", "common") == "common":
         return flat_parameters(model)
-    seeds = [seeding.integer(run.seed, "independent initialisation", worker) for worker in range(run.workers)]
-    return torch.stack([flat_parameters(build_model(run, data, seed)) for seed in seeds]).mean(0)
+    draws = flat_parameters(model).repeat(run.workers, 1)
+    for worker, draw in enumerate(draws):
+        seed = seeding.integer(run.seed, "independent initialisation", worker)
+        draw.copy_(flat_parameters(build_model(run, data, seed)))
+    mean = draws.mean(0)
+    del draws, draw
+    torch.cuda.empty_cache()  # or small tensors would settle in this large block, and it could never be freed
+    return mean
 
 
 def build_streams(run: NetworkRun, data: Dataset) -> Streams:

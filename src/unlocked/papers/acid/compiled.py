@@ -12,55 +12,73 @@ import torch
 from torch import Tensor
 
 from unlocked import optim
-from unlocked.compilation import Compiled, Replay, substituted
+from unlocked.compilation import Compiled, FastPath, Replay, substituted
 from unlocked.gossip.schedule import Schedule
 from unlocked.gossip.simulator import Engine
-from unlocked.gossip.workers import Networks, split_like
+from unlocked.gossip.workers import Networks
+from unlocked.papers.acid import cost
+from unlocked.papers.acid.settings import NetworkRun
+from unlocked.papers.run import choose_compiling
 
-LANES = 4
 ROW_ALIGNMENT = 128  # entries; compiled kernels copy vectors that do not begin at a multiple of 16 bytes
 BATCH_NORM_MOMENTUM = 0.1  # torch's default, which all built-in networks have
+
+
+def open_fast_path(run: NetworkRun) -> FastPath | None:
+    """Return the fast path of a compiled run, with as many lanes as its card holds; None for other runs."""
+    if not choose_compiling(run):
+        return None
+    card_bytes = torch.cuda.get_device_properties(run.device).total_memory if run.device != "cpu" else 0
+    return FastPath(run.device, cost.count_lanes(run, card_bytes))
 
 
 class Lanes:
     """Computes gradients of `networks`, and passes each to `use(worker, gradient, *inputs)` in the worker's lane.
 
-    `prepare(worker, *inputs)` comes before the gradient. Worker i is in lane `i % LANES`.
+    `prepare(worker, *inputs)` comes before the gradient. `list_changed(worker)` returns the tensors that these two
+    change. Gradients are not clipped.
     """
 
-    def __init__(self, networks: Networks, use: Callable[..., None], prepare: Callable[..., None]) -> None:
+    def __init__(
+        self,
+        networks: Networks,
+        path: FastPath,
+        use: Callable[..., None],
+        prepare: Callable[..., None],
+        list_changed: Callable[[int], Any],
+    ) -> None:
         self.networks = networks
         self._use = use
         self._prepare = prepare
         self._names = [name for name, _ in networks.model.named_parameters()]
-        self._differentiate = Compiled(self._compute_gradients)
+        self._differentiate = Compiled(self._compute_gradient, path)
         self._losses = networks.gradient.new_zeros(len(networks.worker_parameters), dtype=torch.float64)
-        self._lanes = [Replay(self._step, self._losses.device) for _ in range(LANES)]
+        self._replay = Replay(self._step, lambda i: (list_changed(i), networks.statistics[i], self._losses[i]), path)
 
-    def _compute_gradients(self, tensors: dict[str, Tensor], images: Tensor, labels: Tensor) -> tuple[Tensor, ...]:
+    def _compute_gradient(self, tensors: dict[str, Tensor], images: Tensor, labels: Tensor) -> tuple[Tensor, Tensor]:
+        """Return the loss and the gradient (d,), whose entries lie as those of the parameters do in memory."""
         with substituted(self.networks.model, tensors):
-            return self.networks.differentiate(self.networks.model, images, labels)
+            loss, *pieces = self.networks.differentiate(self.networks.model, images, labels)
+        orders = (sorted(range(like.ndim), key=like.stride, reverse=True) for like in self.networks.parameters)
+        return loss, torch.cat([piece.permute(order).flatten() for piece, order in zip(pieces, orders, strict=True)])
 
     def _step(self, worker: int, images: Tensor, labels: Tensor, *inputs: Tensor) -> None:
         networks = self.networks
         self._prepare(worker, *inputs)
         parameters = dict(zip(self._names, networks.worker_parameters[worker], strict=True))
-        loss, *pieces = self._differentiate(parameters | networks.statistics[worker], images, labels)
-        gradient = torch.empty_like(networks.gradient)
-        torch._foreach_copy_(split_like(gradient, networks.parameters), pieces)
+        loss, gradient = self._differentiate(parameters | networks.statistics[worker], images, labels)
         self._losses[worker].copy_(loss)
-        self._use(worker, optim.clip_(gradient, networks.clip), *inputs)
+        self._use(worker, gradient, *inputs)
 
     def start(self, workers: list[int], steps: list[int], *inputs: Tensor) -> None:
         """Start one step of each of these workers. Each of the `inputs` has an entry per worker."""
         batches = self.networks.streams.batches(self.networks.data, workers, steps)
-        for worker, *own in zip(workers, *batches, *inputs, strict=True):
-            self._lanes[worker % LANES].start((worker,), *own)
+        for arguments in zip(workers, *batches, *inputs, strict=True):
+            self._replay.start(*arguments)
 
     def join(self) -> Tensor:
         """Let later work wait for the steps that were started, and return the sum of their losses."""
-        for lane in self._lanes:
-            lane.join()
+        self._replay.join()
         total = self._losses.sum()
         self._losses.zero_()
         return total
@@ -69,10 +87,11 @@ class Lanes:
 class CompiledEngine(Engine):
     """An engine that computes the gradients of a level in lanes, and its averagings beside them."""
 
-    def __init__(self, start: Tensor, *arguments: Any, **options: Any) -> None:
+    def __init__(self, path: FastPath, start: Tensor, *arguments: Any, **options: Any) -> None:
         super().__init__(self._copy_rows(start), *arguments, **options)
-        self._compiled_update = Compiled(super()._update_)
-        self._compiled_average = Compiled(super()._average_)
+        self._path = path
+        self._compiled_update = Compiled(self._clip_and_update_, path)
+        self._compiled_average = Compiled(super()._average_, path)
         self._lanes: Lanes | None = None
 
     @staticmethod
@@ -82,7 +101,13 @@ class CompiledEngine(Engine):
 
     def execute(self, events: Schedule, gradients: np.ndarray, averagings: np.ndarray, source: Any) -> None:
         if self._lanes is None:
-            self._lanes = Lanes(source, self._apply_gradient, lambda i, elapsed, _: self._prepare_gradient(i, elapsed))
+            self._lanes = Lanes(
+                source,
+                self._path,
+                use=self._apply_gradient,
+                prepare=lambda worker, elapsed, _: self._prepare_gradient(worker, elapsed),
+                list_changed=lambda worker: (self.rows[worker], self.read[worker]),
+            )
         if len(gradients):  # first, so that the lanes do not wait for the averagings
             self.compute(events.i[gradients], events.time[gradients], source)
         if len(averagings):
@@ -98,6 +123,11 @@ class CompiledEngine(Engine):
     def _update_(self, *arguments: Any) -> None:
         self._compiled_update(*arguments)
 
+    def _clip_and_update_(self, row: tuple[Tensor, ...], gradient: Tensor, *arguments: Tensor) -> None:
+        """Clipping a copy lets the compiler scale the gradient as it reads it, and write nothing."""
+        assert self._lanes
+        super()._update_(row, optim.clip_(gradient.clone(), self._lanes.networks.clip), *arguments)
+
     def _average_(self, *sides: tuple[Any, ...]) -> None:
         self._compiled_average(*((x, x_tilde, x.new_full((), elapsed)) for x, x_tilde, elapsed in sides))
 
@@ -109,27 +139,39 @@ class MeanGradient:
     updates a copy, and its change fades with every later worker.
     """
 
-    def __init__(self, networks: Networks, statistics: dict[str, Tensor]) -> None:
+    def __init__(self, networks: Networks, statistics: dict[str, Tensor], path: FastPath) -> None:
         self._statistics = statistics
-        self._copies = networks.statistics
-        self._shares = (1 - BATCH_NORM_MOMENTUM) ** torch.arange(len(self._copies)).flip(0).to(networks.gradient)
-        self._sums = networks.gradient.new_zeros(LANES, len(networks.gradient))
-        self._lanes = Lanes(networks, self._add_gradient, self._copy_statistics)
+        self._count = count = len(networks.statistics)
+        self._copies = {name: tensor.new_empty(count, *tensor.shape) for name, tensor in statistics.items()}
+        for worker, own_statistics in enumerate(networks.statistics):
+            own_statistics.update({name: copies[worker] for name, copies in self._copies.items()})
+        self._shares = (1 - BATCH_NORM_MOMENTUM) ** torch.arange(count).flip(0).to(networks.gradient)
+        self._sums = networks.gradient.new_zeros(len(path.lanes) or 1, len(networks.gradient))  # one for each lane
+        self._lanes = Lanes(networks, path, self._add_gradient, self._copy_statistics, self._get_sum)
+        self._merge = Compiled(_merge_statistics_, path)
 
     def _copy_statistics(self, worker: int) -> None:
-        for name, statistic in self._statistics.items():
-            self._copies[worker][name].copy_(statistic)
+        if self._statistics:
+            torch._foreach_copy_([copies[worker] for copies in self._copies.values()], [*self._statistics.values()])
+
+    def _get_sum(self, worker: int) -> Tensor:
+        return self._sums[worker % len(self._sums)]
 
     def _add_gradient(self, worker: int, gradient: Tensor) -> None:
-        self._sums[worker % LANES].add_(gradient)
+        self._get_sum(worker).add_(gradient)
 
     def compute(self, step: int, losses: Tensor) -> Tensor:
         """Return the mean gradient (d,) of a step, and add its mean loss to `losses`, ()."""
-        count = len(self._copies)
         self._sums.zero_()
-        self._lanes.start([*range(count)], [step] * count)
-        losses += self._lanes.join() / count
-        for name, statistic in self._statistics.items():
-            changes = torch.stack([copy[name] for copy in self._copies]) - statistic
-            statistic += self._shares @ changes if statistic.is_floating_point() else changes.sum()
-        return self._sums.sum(0) / count
+        self._lanes.start([*range(self._count)], [step] * self._count)
+        losses += self._lanes.join() / self._count
+        if self._statistics:
+            self._merge(self._statistics, self._copies, self._shares)
+        return self._sums.sum(0) / self._count
+
+
+def _merge_statistics_(statistics: dict[str, Tensor], copies: dict[str, Tensor], shares: Tensor) -> None:
+    """Add to each statistic the changes of its copies (workers, ...), weighted by `shares` unless they are counts."""
+    for name, statistic in statistics.items():
+        changes = copies[name] - statistic
+        statistic += (shares[:, None] * changes).sum(0) if statistic.is_floating_point() else changes.sum()

@@ -62,3 +62,7 @@ def estimate_training(run: Any) -> CostEstimate:
     numbers = (vectors * copies + 2) * net.parameters + net.activations * run.optim.batch_size
     memory = PROCESS_MB * run.processes + gossip.memory_mb + round((4 * numbers + run.data.bytes) / 2**20)
     return CostEstimate(gradients, round(seconds, 1), memory)
+
+
+def count_lanes(run: Any, _card_bytes: float) -> int:
+    return min(4, run.workers) if run.data.shape["size"] <= networks.SMALL_IMAGE else 1

@@ -12,10 +12,9 @@ from unlocked import optim
 from unlocked.gossip import clock as clocks
 from unlocked.gossip.workers import Networks, flat_parameters
 from unlocked.papers.acid import common
-from unlocked.papers.acid.compiled import MeanGradient
+from unlocked.papers.acid.compiled import MeanGradient, open_fast_path
 from unlocked.papers.acid.settings import AllReduce
 from unlocked.papers.base import Measurement, spans
-from unlocked.papers.run import choose_compiling
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
@@ -44,11 +43,12 @@ class AllReduceTraining:
             model, data, self.streams, self.x[None], precision=run.runtime.precision
         )
         self.compiled: MeanGradient | None = None
-        if choose_compiling(run):
+        self.fast_path = open_fast_path(run)
+        if self.fast_path:
             copies = Networks(
                 model, data, self.streams, self.x.expand(run.workers, -1), precision=run.runtime.precision
             )
-            self.compiled = MeanGradient(copies, self.networks.statistics[0])
+            self.compiled = MeanGradient(copies, self.networks.statistics[0], self.fast_path)
         self.losses = torch.zeros(2, dtype=torch.float64, device=self.x.device)  # sum and number of losses
         can_pool = not (has_batch_norm(model) or common.has_plugin_model(run))
         at_once = max(1, POOLED_IMAGES // run.optim.batch_size) if can_pool else 1

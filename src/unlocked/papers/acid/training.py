@@ -1,5 +1,6 @@
 """Gossip runs in virtual time: network training, the quadratic problem, and averaging without gradients."""
 
+import functools
 import itertools
 import math
 from collections.abc import Callable, Iterator
@@ -22,11 +23,10 @@ from unlocked.gossip.stacked import to_chain
 from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd, pop_mean_loss_
 from unlocked.papers.acid import common, gossip
-from unlocked.papers.acid.compiled import CompiledEngine
+from unlocked.papers.acid.compiled import CompiledEngine, open_fast_path
 from unlocked.papers.acid.settings import Baseline
 from unlocked.papers.acid.study_settings import AveragingBaseline, QuadraticBaseline
 from unlocked.papers.base import Measurement, list_evaluation_points, spans
-from unlocked.papers.run import choose_compiling
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
@@ -115,8 +115,9 @@ class GossipTraining(Simulated):
         computes = torch.from_numpy(events.i[events.kind == GRADIENT]) if run.schedule_count == "global" else None
         sgd = common.build_sgd(run, model, int(events.gradients_per_worker().max()), computes)
         batched = not run.runtime.compile and is_batched(run, model, len(start))
-        engine = self._choose_engine(is_compiled=not batched and choose_compiling(run))(
-            start.repeat(run.workers, 1),
+        self.fast_path = None if batched else open_fast_path(run)
+        engine = self._choose_engine(is_compiled=bool(self.fast_path))(
+            start.expand(run.workers, -1) if self.fast_path else start.repeat(run.workers, 1),  # the first copies it
             gossip.compute_constants(run, message),
             sgd,
             dynamics=gossip.get_dynamics(run),
@@ -133,7 +134,7 @@ class GossipTraining(Simulated):
         super().__init__(events, cuts, engine, self.networks)
 
     def _choose_engine(self, is_compiled: bool) -> Callable[..., Engine]:
-        return CompiledEngine if is_compiled else Engine
+        return functools.partial(CompiledEngine, self.fast_path) if is_compiled and self.fast_path else Engine
 
     def advance(self, span: int, skip: int) -> Iterator[None]:
         with self.streams.prefetching(self.data, self._foresee_steps(span, skip, self.engine.steps.tolist())):

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn
 
 from unlocked import optim
-from unlocked.compilation import Compiled, Replay, substituted
+from unlocked.compilation import Compiled, FastPath, Replay, substituted
 from unlocked.forward_gradient.estimator import Estimate
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.measures import Measured
@@ -88,12 +88,12 @@ def _with_own_redrawn_nets(net: Net, run: Trained) -> Net:
 class CompiledLearner(Learner):
     """A learner whose step is compiled and replayed. Its measures are only replayed: they are too rare to compile."""
 
-    def __init__(self, net: Net, run: Trained) -> None:
+    def __init__(self, net: Net, run: Trained, path: FastPath) -> None:
         super().__init__(net, run)
         self._tensors = net.state_dict()
-        self._compiled = Compiled(self._step_)
-        self._replay_step = Replay(self._call_compiled, run.runtime.device)
-        self._replay_measures = Replay(self._compare_drawn, run.runtime.device)
+        self._compiled = Compiled(self._step_, path)
+        self._replay_step = Replay(self._call_compiled, lambda _: (self._tensors, self.buffers), path)
+        self._replay_measures = Replay(self._compare_drawn, lambda _: (), path)
         self._rehearsed: Estimate | None = None
         self._step_noise: list[tuple[Any, ...]] = []  # the arguments of each draw
         self._measure_noise: list[tuple[Any, ...]] | None = None
@@ -113,7 +113,7 @@ class CompiledLearner(Learner):
         for name, buffer in restored.items():
             self.buffers[name].copy_(buffer)
 
-    def _call_compiled(self, *inputs: Tensor) -> dict[str, Any]:
+    def _call_compiled(self, _: int, *inputs: Tensor) -> dict[str, Any]:
         return dict(self._compiled(self._tensors, self.buffers, *inputs))
 
     def _step_(
@@ -129,7 +129,7 @@ class CompiledLearner(Learner):
             super()._compare(net, images, labels, _note_draws(self._measure_noise))
         return dict(self._replay_measures(images, labels, *(noise(*arguments) for arguments in self._measure_noise)))
 
-    def _compare_drawn(self, images: Tensor, labels: Tensor, *drawn: Tensor) -> Measured:
+    def _compare_drawn(self, _: int, images: Tensor, labels: Tensor, *drawn: Tensor) -> Measured:
         net = self._measured_net
         assert net
         with substituted(net, net.state_dict()):  # autograd may tie the parameters themselves to another stream

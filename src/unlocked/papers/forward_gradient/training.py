@@ -16,6 +16,7 @@ import torch
 from torch import Tensor, nn
 
 from unlocked import optim, seeding
+from unlocked.compilation import FastPath
 from unlocked.forward_gradient import measures
 from unlocked.papers import base
 from unlocked.papers.base import Measurement
@@ -73,7 +74,8 @@ class ForwardTraining:
         self.net = network.build(run, data)
         network.apply_runtime_(self.net, run)
         self._is_channels_last = network.is_channels_last(run)
-        self.learner = (CompiledLearner if choose_compiling(run) else Learner)(self.net, run)
+        self.fast_path = FastPath(run.device) if choose_compiling(run) else None
+        self.learner = CompiledLearner(self.net, run, self.fast_path) if self.fast_path else Learner(self.net, run)
         self.blocks = len(self.net.blocks)
         # loss and number of correct predictions of every block, then of every probe, summed since the last evaluation
         self.sums = torch.zeros(
