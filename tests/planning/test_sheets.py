@@ -6,6 +6,7 @@ import json
 import re
 from pathlib import Path
 
+import pandas as pd
 import pytest
 
 from scales import read_plan
@@ -79,6 +80,12 @@ def test_the_workflow_builds_a_users_sheet(tmp_path, start_command):
 def test_a_sheet_from_a_spreadsheet_gives_the_same_runs(options, tmp_path):
     plain, saved = write(tmp_path / "a" / "mine.csv"), write(tmp_path / "b" / "mine.csv", **options)
     assert Plan(saved).possible_runs.keys() == Plan(plain).possible_runs.keys()
+
+
+def test_a_sheet_may_pass_through_pandas(tmp_path):
+    runs = Plan(path := write(tmp_path / "mine.csv")).possible_runs.keys()
+    pd.read_csv(path).to_csv(path, index=False)
+    assert Plan(path).possible_runs.keys() == runs
 
 
 def test_a_sheet_may_end_in_tsv(tmp_path):

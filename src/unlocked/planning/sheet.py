@@ -142,12 +142,12 @@ def list_setting_names(*papers: str) -> frozenset[str]:
 def read_sheet(path: Path) -> list[Row]:
     """Return the rows of a sheet. Raises `DataError` with the row and the column of a mistake."""
     rows: list[Row] = []
-    known = [*NO_SETTINGS, *sorted(list_setting_names(*PAPERS) | {"options"})]
+    known = [*NO_SETTINGS, *sorted(list_setting_names(*PAPERS))]
     for number, texts in csv_reader.read_rows(path, "sample sheet", ("cells", "seeds"), most=MOST_ROWS):
         place = f"{path}, row {number}"
         try:
             for column in () if rows else texts:
-                if not column.startswith("options."):  # a rule checks its own options
+                if not column.startswith("options."):  # a method checks its own options
                     choose("column", column, known)
             rows.append(_read_row(place, texts))
         except SettingError as error:
@@ -174,9 +174,9 @@ def _read_row(place: str, texts: Mapping[str, str]) -> Row:
 
 
 def _read_seeds(column: str, text: str) -> tuple[int, ...]:
-    if not re.fullmatch(r"(\d{1,18}( |$))*", text):
+    if not re.fullmatch(r"(\d{1,18}(\.0)?( |$))*", text):  # pandas writes 2.0 in a column with empty cells
         raise SettingError(column, text, "must be whole numbers with spaces between them, e.g. 0 1 2")
-    return tuple(map(int, text.split()))
+    return tuple(map(int, text.replace(".0", "").split()))
 
 
 def _read_value(text: str) -> Any:
