@@ -368,8 +368,8 @@ def test_the_whole_grid_of_learning_rates_is_shown(built: dict[str, Files], of: 
     rows = numbers_of(built["acid_learning_rate"])
     frames = of("acid_learning_rate").frames
     assert len(rows) == len(frames.runs) == 10
-    ours = rows.query("row == 'A²CiD², c = 1/4' and learning_rate == 0.08")
-    run = frames.select(strength=0.25, optim__lr=0.08)
+    ours = rows.query("row == 'A²CiD², c = 1/4' and learning_rate == 0.4")
+    run = frames.select(strength=0.25, optim__lr=0.4)
     assert ours["average"].iloc[0] == pytest.approx(run.column("test_accuracy").iloc[0], rel=1e-4)
     synchronous = rows[rows["row"] == "all-reduce"]
     assert (synchronous["average"] == synchronous["workers"]).all()

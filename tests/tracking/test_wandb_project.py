@@ -111,7 +111,7 @@ def test_a_run_that_did_not_arrive_fails_the_upload_and_goes_with_the_next(three
     name = three.finished[0].run_id
     with wandb_here(monkeypatch, tmp_path) as server:
         receive = server.stream
-        server.stream = lambda run, sent: run.startswith(name) or receive(run, sent)
+        server.stream = lambda run, sent: server.runs[run]["displayName"] == name or receive(run, sent)
         with pytest.raises(DataError, match="lacks 1 run"):
             sync.upload(three, TO)
         server.stream = receive
@@ -168,7 +168,8 @@ def test_browsing_follows_the_records(three, made):
         fake_record(one.run, three.results, ["train_loss"])
     after = {*sync.browse(dataclasses.replace(three)).iterdir()}
     assert len(after) == 3
-    assert [three.finished[0].run_id in path.name for path in before & after] == [True]
+    [kept] = before & after
+    assert three.finished[0].run_id.encode() in next(kept.glob("*.wandb")).read_bytes()
 
 
 def test_an_incomplete_wandb_run_is_never_browsed(three, made, monkeypatch):
