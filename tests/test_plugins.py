@@ -238,6 +238,28 @@ def test_whatever_a_plugin_imports_or_opens_is_in_its_code(statement, file, forg
     assert code_after(file, "2") != first
 
 
+def test_a_file_that_is_read_in_the_training_counts_for_record_and_checkpoint(forget):
+    code = """
+@rules.register("own")
+class Own(rules.Rule):
+    def __init__(self, x, *_):
+        self.x, self.pull = x, float(open("pull.txt").read())
+        open("log.txt", "a").write("started")
+"""
+
+    def train(pull, until=None):
+        forget()
+        Path("pull.txt").write_text(pull)
+        ((_, run),) = list_pairs(plan_of(code, f"{RING} with method=own"))
+        trained = runner.train([replace(run, runtime=replace(run.runtime, until=until))], Path("results"))
+        return trained and (until or record.load(integrity.folder_of(Path("results"), run)).summary["provenance"])
+
+    train("0.1", until=0.3)
+    assert train("0.5")["resumed"] == 0
+    assert not train("0.5")
+    assert [*train("0.25")["plugin_files"]] == ["pull.txt"]
+
+
 def test_code_that_is_in_no_file_is_trained_again(capsys):
     code = "guesses.register(guesses.Guess('own', function=lambda g: {}))"
     ((_, run),) = list_pairs(plan_of(code.format("g"), f"{GUESS} with guess=own"))

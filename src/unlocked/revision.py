@@ -64,21 +64,22 @@ def find_edits() -> dict[str, str]:
 
 @functools.cache
 def list_imported(*modules: str) -> frozenset[str]:
-    """Return the files that a training imports, given the modules of its kind. Every reader of data counts."""
+    """Return the files that a training imports, given the modules of its kind and of its data set."""
 
     def list_needed(path: Path) -> list[Path]:
         imported = list_imports(path, [PACKAGE.parent])
         own = (file for file in imported if file.is_relative_to(PACKAGE))
         return [file for file in own if _NOT_TRAINING.isdisjoint(file.relative_to(PACKAGE).parts)]
 
-    starts = [PACKAGE.joinpath(*name.split(".")[1:]).with_suffix(".py") for name in (*modules, _RUNNER)]
-    files = follow([*starts, *PACKAGE.glob("vision/data/*.py")], list_needed)
+    names = (name.split(".") for name in (*modules, _RUNNER))
+    starts = [PACKAGE.joinpath(*parts).with_suffix(".py") for package, *parts in names if package == "unlocked"]
+    files = follow(starts, list_needed)
     packages = {folder / "__init__.py" for path in files for folder in path.parents if folder.is_relative_to(PACKAGE)}
     return frozenset(path.relative_to(PACKAGE).as_posix() for path in files | packages)
 
 
 def select_edits(*modules: str) -> dict[str, str]:
-    """Return the edits of the files that a training imports, given the modules of its kind."""
+    """Return the edits of the files that a training imports, given these modules."""
     return {path: checksum for path, checksum in find_edits().items() if path in list_imported(*modules)}
 
 

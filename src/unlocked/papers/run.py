@@ -361,7 +361,8 @@ class Run(Settings):
     def find_edits(self) -> dict[str, str]:
         """Return the files that the run imports and that the user has edited, with their checksums."""
         modules = type(self).__module__, getattr(self, "trainer", "").rpartition(".")[0], self.launcher
-        return revision.select_edits(*filter(None, modules))
+        reader = DATASETS[self.data_set.name].read.__module__ if self.data_set else None
+        return revision.select_edits(*filter(None, (*modules, reader)))
 
     @functools.cached_property
     def code(self) -> str:

@@ -19,6 +19,8 @@ from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
 from unlocked.planning.migrations import check_format
 from unlocked.planning.shipped_files import UNFINISHED
+from unlocked.plugin_code import have_changed
+from unlocked.revision import digest
 from unlocked.settings import setting
 
 METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
@@ -140,9 +142,12 @@ def upgrade_code(provenance: Mapping[str, Any], run: Run) -> str:
 
     Before there were revisions, they held a fingerprint of their code, and since format 3 the digests of its pieces.
     `accepted_fingerprints.json` has those that gave the results of revision 0. The others stay as they are, and so
-    never count again. Nor do those of runs with plugins.
+    never count again. Nor do those of runs with plugins. A file that a plugin has read in the training, and that has
+    changed since, makes it another code.
     """
     code = str(provenance["code"])
+    if (files := provenance.get("plugin_files")) and have_changed(files, run.list_plugins()):
+        return f"{code}-{digest(*files.values())}"
     accepted = _read_accepted_fingerprints()
     if pieces := provenance.get("pieces"):
         is_accepted = accepted["pieces"].issuperset(pieces.values())

@@ -25,6 +25,7 @@ from unlocked.compilation import FastPath
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
 from unlocked.planning.shipped_files import UNFINISHED
+from unlocked.plugin_code import list_read_in_training
 from unlocked.store import images, provenance, record
 from unlocked.store.checkpoints import describe_progress, find_pause
 from unlocked.tracking.logger import Mirror
@@ -210,8 +211,13 @@ class Recorder:
                 "resumed": self.resumed,
                 "legs": [*self._legs, self._describe_leg()],
                 **({"plugins": plugins} if (plugins := [*map(str, self.run.list_plugins())]) else {}),
+                **({"plugin_files": files} if (files := self._list_plugin_files()) else {}),
             },
         }
+
+    def _list_plugin_files(self) -> dict[str, str]:
+        earlier = self.saved["provenance"].get("plugin_files", {}) if self.saved else {}
+        return {**list_read_in_training(self.run.list_plugins()), **earlier}
 
     def describe_saved(self) -> str:
         """Return how far the latest checkpoint has come, e.g. `epoch 12 of 100`."""

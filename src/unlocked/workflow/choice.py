@@ -7,6 +7,7 @@ import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from unlocked._utils.units import human_time, join_words, plural
 from unlocked.errors import SettingError
@@ -17,9 +18,9 @@ from unlocked.planning.selection import Selected, note_unmatched, select_cells
 from unlocked.planning.study import Study
 from unlocked.store.catalogue import Catalogue, can_draw, was_shipped
 from unlocked.store.checkpoints import explain_unused
-from unlocked.store.migrations import read_summary
 from unlocked.vision import data
 from unlocked.workflow.setup import Setup
+lazy from unlocked.report.study_tuning import read_scores
 
 GROUPS = ("papers", *PAPERS, CLAIMS)
 OF_EVERYTHING = ("all", "runs", "report", "gallery", "wandb_report", "snakemake_report")  # targets
@@ -88,18 +89,15 @@ def choose_work(setup: Setup, targets: Collection[str] = (), at_once: int = 1, c
 def list_chosen_runs(setup: Setup) -> list[str]:
     """Return the runs of a study that count, as far as its finished tuning has chosen them, seed after seed."""
     assert setup.plan.study
-    accuracies = _read_accuracies(setup.catalogue, setup.plan.study.trials)
-    chosen = filter(None, (arm.choose(accuracies) for arm in setup.plan.study.arms))
+    scores = _score_trials(setup.catalogue, setup.plan.study)
+    chosen = filter(None, (arm.choose(scores) for arm in setup.plan.study.arms))
     return [name for names in zip(*(candidate.runs for candidate in chosen), strict=True) for name in names]
 
 
-def _read_accuracies(catalogue: Catalogue, names: Sequence[str]) -> dict[str, float]:
-    """Return the final accuracy of each run that has a valid record, in percent; NaN if it diverged."""
-    summaries = {name: read_summary(catalogue.folder(name)) for name in filter(catalogue.is_valid, names)}
-    return {
-        name: 100 * summary["metrics"]["test_accuracy"] if summary["status"] == "completed" else math.nan
-        for name, summary in summaries.items()
-    }
+def _score_trials(catalogue: Catalogue, study: Study) -> dict[str, Any]:
+    """Return the score of each trial that has a valid record."""
+    folders = [*map(catalogue.folder, filter(catalogue.is_valid, dict.fromkeys(study.trials)))]
+    return read_scores(study, folders) if folders else {}
 
 
 def _choose_for_study(setup: Setup, study: Study, at_once: int) -> Choice:
@@ -110,8 +108,8 @@ def _choose_for_study(setup: Setup, study: Study, at_once: int) -> Choice:
     waiting.sort(key=lambda name: (not catalogue.find_checkpoint(name), wanted.index(name)))
     seconds = {name: catalogue.estimate_seconds(name) for name in waiting}
     runs, _ = _fit_budget(seconds, setup.settings.hours, at_once)
-    accuracies = _read_accuracies(catalogue, study.trials)
-    untuned = [arm for arm in study.arms if not arm.is_tuned(accuracies)]
+    scores = _score_trials(catalogue, study)
+    untuned = [arm for arm in study.arms if not arm.is_tuned(scores)]
     for name in (name for arm in untuned for name in arm.candidates[0].runs if not catalogue.is_valid(name)):
         seconds[name] = catalogue.estimate_seconds(name)
     notes = _note_trainings(setup, runs)
