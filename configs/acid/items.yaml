@@ -1,6 +1,7 @@
 # Tables and figures of A²CiD²: first the paper's, then ours. To add one, add an entry here and the function that
 # `build` names.
 # `label` is the paper's own number, and `paper_setting` what it trained; the values that it prints are in cells.csv.
+# In a caption, `{gradients}` becomes a sentence on whether all runs compute as many.
 # `experiments` lists a figure's curves in the paper's own settings. `cells_of` takes the cells and runs of other tables.
 # An entry with `panels` shows trainings: the sheets in `configs/scales` say which.
 # `panels` lists the metrics of these runs that the W&B report plots (`cosine/0`: of block 0), by kind: over_epochs,
@@ -38,8 +39,7 @@ figure_3:
   paper_setting: &cifar10 CIFAR-10, ResNet-18, 300 epochs
   caption: >
     Training loss of the workers for the asynchronous baseline on the complete graph: (a) for growing numbers of workers
-    n, at one communication per gradient; (b) by communication rate, and with all-reduce. All runs compute the
-    same total number of gradients. Lines show the mean over seeds, bands the range. The published accuracy in (b) is
+    n, at one communication per gradient; (b) by communication rate, and with all-reduce. {gradients} Lines show the mean over seeds, bands the range. The published accuracy in (b) is
     from the paper's caption, read from a machine transcript (OCR) of the PDF.
   build: unlocked.papers.acid.items.paper_figures.figure_3
   panels: { over_epochs: [train_loss] }
@@ -54,8 +54,7 @@ figure_4:
   title: training loss on the ring with and without A²CiD²
   paper_setting: *cifar10
   caption: >
-    Training loss of the workers for growing numbers of workers n, at one communication per gradient. All runs compute
-    the same total number of gradients. Lines show the mean over seeds.
+    Training loss of the workers for growing numbers of workers n, at one communication per gradient. {gradients} Lines show the mean over seeds.
   build: unlocked.papers.acid.items.paper_figures.figure_4
   panels: { over_epochs: [train_loss] }
   experiments:
@@ -129,8 +128,7 @@ table_4:
   title: test accuracy by method, graph and number of workers
   paper_setting: *cifar10
   caption: >
-    Accuracy of the average of all workers. One communication per gradient. All runs compute the same total number of
-    gradients.
+    Accuracy of the average of all workers. One communication per gradient. {gradients}
   build: unlocked.papers.acid.items.paper_tables.table_4
   panels: { final: [test_accuracy] }
 table_5:
@@ -140,7 +138,7 @@ table_5:
   paper_setting: *imagenet
   caption: >
     Accuracy of the average of all workers, at one and two communications per gradient (com/∇). Gossip is on the ring
-    unless the row names a graph. All runs compute the same total number of gradients.
+    unless the row names a graph. {gradients}
   build: unlocked.papers.acid.items.paper_tables.table_5
   panels: { final: [test_accuracy] }
 table_6:
@@ -166,17 +164,29 @@ agreement:
   build: unlocked.papers.acid.items.paper_figures.agreement
   panels: { final: [test_accuracy] }
   cells_of: [table_4, table_5]
+ring_of_64:
+  kind: figure
+  over_time: true
+  title: the ring of 64 and all-reduce over the training
+  paper_setting: *cifar10
+  caption: >
+    Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
+    in the legend. Lines show the mean over seeds, bands the range. Published in Table 4: all-reduce 92.8 ± 0.2,
+    async. baseline 91.90 ± 0.10, A²CiD² 93.08 ± 0.20. {gradients}
+  build: unlocked.papers.acid.items.figures.large_ring
+  panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
+  experiments:
+    - { data.name: cifar10, method: allreduce, workers: 64 }
+    - { <<: *ring_of_64, data.name: cifar10 }
+    - { <<: *ring_of_64, data.name: cifar10, method: acid, rate: 1 }
 narrow_ring:
   kind: figure
   over_time: true
-  title: the large ring with a narrow net and a quarter of the paper's learning rate
+  title: the large ring with a narrow net and a lower learning rate
+  paper_setting: *cifar10
   caption: >
     Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
-    in the legend. Published in Table 4, for the full ResNet-18 and 64 workers on CIFAR-10: all-reduce 92.8 ± 0.2,
-    async. baseline 91.90 ± 0.10, A²CiD² 93.08 ± 0.20.
-    The experiments are these three and the baseline with twice the communication. Gossip has the released code's
-    dynamics, initialisation and fixed number of averagings. Unlike there, a gradient does not see the averagings since
-    its worker's last step. All-reduce starts from a single initialisation.
+    in the legend.
   build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy] }
   experiments: &ring_methods [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
@@ -184,10 +194,11 @@ small_images:
   kind: figure
   over_time: true
   title: the large ring with small images and a narrow net
+  paper_setting: *cifar10
   caption: >
     Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
-    in the legend. Lines show the mean over seeds, bands the range; a line without a band has one seed. Only the pixels
-    and the width differ from the scale's recipe. This setup was chosen after a first look at its results with one seed.
+    in the legend. Lines show the mean over seeds, bands the range; a line without a band has one seed.
+    This setup was chosen after a first look at its results with one seed.
   build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
   experiments: *ring_methods

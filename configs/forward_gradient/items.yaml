@@ -136,7 +136,6 @@ figure_2:
     Loss of a cnn auxiliary net on each block's output at the end of training. Backpropagation and random guesses with
     the global target have no auxiliary nets; theirs are probes, which learn beside the net and send no gradient into
     it. The target is the global one unless the legend says otherwise. Lines show the mean over seeds, bands the range.
-    Auxiliary nets and probes have the paper's size at every scale.
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_by_block
   panels: { over_epochs: [block_test_loss/0, probe_test_loss/0] }
   experiments:
@@ -178,7 +177,6 @@ figure_4:
     test set. Even rows: cosine between the local guess and the global target, mean over samples.
     Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
     Lines show the mean over seeds, bands the range.
-    Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
   experiments:
@@ -194,7 +192,6 @@ figure_5:
     test set. Even rows: cosine between the local guess and the global target, mean over the block's parameter tensors.
     Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
     Lines show the mean over seeds, bands the range.
-    Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/6] }
   experiments:
@@ -224,7 +221,6 @@ figure_7:
     Loss of a cnn auxiliary net on each block's output at the end of training. Backpropagation and random guesses with
     the global target have no auxiliary nets; theirs are probes, which learn beside the net and send no gradient into
     it. The target is the global one unless the legend says otherwise. Lines show the mean over seeds, bands the range.
-    Auxiliary nets and probes have the paper's size at every scale.
   build: unlocked.papers.forward_gradient.items.paper_figures.losses_by_block
   panels: { over_epochs: [block_test_loss/0, probe_test_loss/0] }
   experiments:
@@ -244,7 +240,6 @@ figure_8:
     test set. Even rows: cosine between the local guess and the global target, mean over samples.
     Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
     Lines show the mean over seeds, bands the range.
-    Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }
   experiments:
@@ -260,7 +255,6 @@ figure_9:
     test set. Even rows: cosine between the local guess and the global target, mean over the block's parameter tensors.
     Published curves are smoothed, and so are ours where they lie on them; elsewhere our cosines are of fixed batches.
     Lines show the mean over seeds, bands the range.
-    Auxiliary nets shrink with the net's width, unless the scale gives them their own.
   build: unlocked.papers.forward_gradient.items.paper_figures.local_guesses
   panels: { over_epochs: [block_train_loss/0, block_test_loss/0, cosine/0, cosine/14] }
   experiments:

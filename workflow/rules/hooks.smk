@@ -104,7 +104,8 @@ def show_results(drawn):
         print(Path(name_drawn_flag(item)).read_text(encoding="utf-8"), end="")
     if any(item.cells for item in drawn) and not SETUP.settings.cells:
         catalogue = Catalogue(PLAN, RESULTS, SETUP.figures)
-        filled = [any(map(catalogue.has_result, one.cell.possible)) for one in select_cells(PLAN, "")]
+        shown = (map(catalogue.choose_shown, one.cell.possible) for one in select_cells(PLAN, ""))
+        filled = [any(map(catalogue.has_result, names)) for names in shown]
         say(f"{sum(filled)} of {len(filled)} cells with a published accuracy have a result at this scale")
     if "report" in workflow.dag_settings.targets:
         say(f"open {RESULTS / SCALE / 'report.html'}")

@@ -3,8 +3,5 @@
 about: the papers' data sets and networks
 about_paper:
   forward_gradient: the paper's data sets and networks
-papers_rates: [acid, forward_gradient]
 warnings:
-  acid: >-
-    Gossip with 64 workers at the paper's learning rate was tried only with small nets and images, where it learns slowly
-    at first (docs/results.md). Watch one such run before you start many.
+  acid: Nobody has trained our runs on ImageNet. Watch one of them before you start many.

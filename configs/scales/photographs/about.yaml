@@ -3,7 +3,6 @@
 about: CIFAR-10, ResNet-18 with BatchNorm and an eighth of the width
 about_paper:
   forward_gradient: CIFAR-10, ResNet-18 with an eighth of the width and auxiliary nets of the paper's size, 10 epochs
-papers_rates: [forward_gradient]
 notes:
   acid_table_6: Ours are of a far shorter training, so only the ratios below the table can be compared with the paper's.
   acid_gap_to_allreduce: Two epochs, with a seed that no verdict uses.

@@ -20,6 +20,7 @@ from unlocked.analysis.inference import Effect
 from unlocked.errors import DataError
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, PUBLISHED, Table
+from unlocked.planning.differences import list_differences
 from unlocked.planning.plan import Claim
 from unlocked.planning.schema import Pair, Part
 
@@ -60,14 +61,24 @@ def _compute_effect(arguments: str) -> Effect:
     return effect
 
 
-def judge_part(claim: Claim, name: str, frames: Frames, pairs: Sequence[Pair] | None = None) -> dict[str, Any]:
+def _is_as_published(paper: str, observation: Observation, frames: Frames) -> bool:
+    pairs = zip(observation.pair, observation.runs, strict=True)
+    return not any(list_differences(paper, cell, frames.runs.loc[run].to_dict()) for cell, run in pairs)
+
+
+def judge_part(
+    claim: Claim, name: str, frames: Frames, pairs: Sequence[Pair] | None = None, only_published: bool = False
+) -> dict[str, Any]:
     """Judge a part of a claim by the runs in `frames`, of its own pairs of cells or of those that stand in for them.
 
-    Returns the `COLUMNS` but the claim's verdict, and the `runs` that were compared.
+    With `only_published`, runs count only if they are the published experiments. Returns the `COLUMNS` but the
+    claim's verdict, and the `runs` that were compared.
     """
     part = claim.parts[name]
-    has_papers_setting = claim.has_papers_setting and pairs is None
     observed = [] if part.computed else comparisons.observe_runs(part, pairs or claim.pairs[name], frames)
+    as_published = [one for one in observed if _is_as_published(claim.config.paper, one, frames)]
+    has_papers_setting = only_published or len(as_published) == len(observed)
+    observed = as_published if only_published else observed
     effect = (
         _compute_effect(json.dumps(part.computed)) if part.computed else average(part, observed, has_papers_setting)
     )

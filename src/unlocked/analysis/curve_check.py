@@ -43,10 +43,15 @@ def load_shipped() -> list[Record]:
     return sorted(plotted, key=lambda record: NETWORKS[record.run["model.name"]].blocks)
 
 
+def list_first_epochs() -> list[Record]:
+    """Return the shipped runs on which the check rests: those in float32, so that no seed counts twice."""
+    return [record for record in load_shipped() if record.run["runtime.precision"] == "float32"]
+
+
 @functools.cache
 def measure_shipped_seeds() -> dict[tuple[str, int], float]:
     return curve_distances.measure_seeds(
-        to_frames(record for record in load_shipped() if record.run["model.name"] == POOLED)
+        to_frames(record for record in list_first_epochs() if record.run["model.name"] == POOLED)
     )
 
 

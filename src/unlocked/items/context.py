@@ -81,7 +81,7 @@ def describe_runs(runs: pd.DataFrame, scale: str, planned: int, origin: str = ""
     if len(runs):
         memory = human_bytes(runs["memory_mb"].max() * 2**20)
         facts |= {"Data": data_titles(runs), "Seeds": ", ".join(map(str, sorted(runs["seed"].unique())))}
-        seconds = runs["wall_seconds"].sum(min_count=1)  # unknown for some old records
+        seconds = runs["wall_seconds"].sum(skipna=False)  # unknown for some records
         facts["Cost"] = f"{human_time(seconds)} in all, at most {memory} of memory" if seconds > 0 else NONE
     return facts
 

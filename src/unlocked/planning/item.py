@@ -38,6 +38,14 @@ class Item:
             dict.fromkeys(itertools.chain(*(cell.possible for cell in self.experiments), self.optional, self.runs))
         )
 
+    def pair_with_cells(self, runs: Iterable[Run]) -> list[tuple[TableCell, Run]]:
+        """Return each run with every cell and curve that it stands for. One without any is held against the first."""
+        pairs = []
+        for run in runs:
+            cells = [cell for cell in self.experiments if run.id in cell.possible]
+            pairs += [(cell, run) for cell in cells or self.experiments[:1]]
+        return pairs
+
     def showing(self, runs: Container[str]) -> Item:
         """Return a copy of the item that shows only those of its possible runs that are in `runs`."""
 

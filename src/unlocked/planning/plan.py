@@ -8,18 +8,22 @@ Does not import torch, because Snakemake imports this module at every start.
 
 import copy
 import functools
+import itertools
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from unlocked.errors import DataError, SettingError, choose
+from unlocked.forward_gradient.method import PRECISIONS
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import captions, config, migrations, published
 from unlocked.planning.config import CONFIGS, list_runtime_names, read_yaml
+from unlocked.planning.differences import define_row
 from unlocked.planning.item import Item as Item
 from unlocked.planning.schema import ClaimConfig, ItemConfig, Pair, Part, expand_grid
 from unlocked.planning.sheet import Row, load_scale
@@ -30,6 +34,7 @@ from unlocked.settings import build, flatten, list_dotted_names, prefixing_error
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 SCALED = ("data.name", "model.width")  # settings in which a run may differ from its published cell
+SAME_GRADIENTS = "{gradients}"  # in a caption: how many gradients the runs compute
 NO_ROW = "the sheet has no row for it"
 
 
@@ -42,7 +47,6 @@ class Claim:
     parts: Mapping[str, Part]
     pairs: Mapping[str, Sequence[Pair]]
     is_judged: bool = True  # false at a scale that is too small for verdicts
-    has_papers_setting: bool = False
 
     @property
     def cells(self) -> list[TableCell]:
@@ -93,6 +97,9 @@ class Plan:
         self._runs_of_row: dict[str, dict[int, str]] = {}
         self._agreed: dict[str, dict[str, Any]] = {}
         self._planned: dict[str, Item] = {}
+        self._list_experiments = functools.cache(self._read_experiments)
+        self.origin: Plan | None = None  # the plan whose runs `preferring` has replaced
+        self._shown_for: Mapping[str, str] = {}
         self.study: Study | None = None
         if study:
             file = read_study(study)
@@ -155,13 +162,26 @@ class Plan:
         settings = {key: value for key, value in settings.items() if key in list_dotted_names(kind)}
         return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()
 
+    def _read_experiments(self, name: str) -> tuple[list[TableCell], list[TableCell]]:
+        """Return the curves and the published cells of an item, without runs."""
+        group, key, entry = self._entries[name]
+        points = (point for grid in entry.get("experiments", ()) for point in expand_grid(grid))
+        curves = [TableCell(key, point, "accuracy", "") for point in points]
+        return curves, [cell for cell in published.read_cells(group) if cell.item == key]
+
+    def _find_cells(self, row: Row) -> list[TableCell]:
+        """Return the cells and curves that a row stands for."""
+        named = ((itertools.chain(*self._list_experiments(name)), wanted) for name, wanted in row.cells if wanted)
+        return [cell for cells, wanted in named for cell in cells if matches(cell.settings, wanted)]
+
     def _add_runs(self, row: Row) -> dict[int, str]:
         """Add the runs of a row, and return their ids by seed."""
         if row.place not in self._runs_of_row:
             try:
-                first = config.complete_run(row.paper, row.settings, self._list_shared(row.paper))
+                settings = define_row(row.paper, self._find_cells(row), row.settings)
+                first = config.complete_run(row.paper, settings, self._list_shared(row.paper))
             except SettingError as error:
-                if error.setting in self._list_shared(row.paper):
+                if self._list_shared(row.paper).get(error.setting, error) == error.value:
                     raise
                 raise SettingError(f"{row.place}: {error.setting}", error.value, error.right) from None
             runs = {seed: first.with_seed(seed).with_local_data() for seed in sorted(row.seeds + row.more_seeds)}
@@ -192,11 +212,9 @@ class Plan:
 
     def _plan_item(self, item: Item, has_trainings: bool) -> Item:
         """Return an item with the runs of its rows. One of ours whose rows have no `seeds` is built on request."""
-        cells = [cell for cell in published.read_cells(item.paper) if cell.item == item.id]
+        curves, cells = self._list_experiments(item.name)
         if not has_trainings:
             return replace(item, cells=tuple(cells))
-        points = (point for grid in item.config.experiments for point in expand_grid(grid))
-        curves = [TableCell(item.id, point, "accuracy", "") for point in points]
         rows = self._match_rows(item, [*curves, *cells])
         filled = [self._fill_cell(cell, rows.get(index)) for index, cell in enumerate([*curves, *cells])]
         default, others = self._list_runs(row for row, wanted in self._rows[item.name] if not wanted)
@@ -257,11 +275,11 @@ class Plan:
             pairs[name] = part.find_pairs(part.select(cell for item in items for cell in item.experiments))
             if part.cells and not pairs[name]:
                 raise SettingError(f"configs/claims.yaml: {key}.{name}.cells", part.cells, "must have pairs to compare")
-        is_papers = captions.trains_as_the_paper(self.scale, claim.paper)
-        return Claim(key, claim, parts, pairs, self.scale.texts.judges_claims, is_papers)
+        return Claim(key, claim, parts, pairs, self.scale.texts.judges_claims)
 
     def _collect_runs(self) -> dict[str, Run]:
         needed = {name for item in self.items.values() for name in item.runs}
+        needed |= {name for name, shown in self._shown_for.items() if shown in needed}
         return {name: run for name, run in self.possible_runs.items() if name in needed}
 
     def including(self, runs: Iterable[str]) -> Plan:
@@ -274,11 +292,51 @@ class Plan:
         }
         if not wider:
             return self
+        plan = self._copy()
+        plan.items = self.items | wider
+        plan.runs = plan._collect_runs()
+        return plan
+
+    def find_variants(self, names: Iterable[str]) -> dict[str, list[Run]]:
+        """Return the runs among `names` that are possible runs in a lower precision, by the id of the one in float32.
+
+        There are none if the call names its precision.
+        """
+        others = {*names}.difference(self.possible_runs) if "precision" not in self.runtime and not self.study else ()
+        stems = {name.rpartition("-")[0] for name in others}
+        variants: dict[str, list[Run]] = {}
+        for name, run in self.possible_runs.items() if stems else ():
+            if name.rpartition("-")[0] in stems and run.get("runtime.precision") == "float32":
+                for precision in PRECISIONS:
+                    with suppress(SettingError):  # not every method has every precision
+                        if (variant := replace(run, runtime=replace(run.runtime, precision=precision))).id in others:
+                            variants.setdefault(name, []).append(variant)
+        return variants
+
+    def preferring(self, shown_for: Mapping[str, str], runs: Mapping[str, Run]) -> Plan:
+        """Return a copy of the plan whose cells show other runs, e.g. one in bfloat16 for one that nobody has trained.
+
+        Args:
+            shown_for: The run that cells show, by the id of each run that it stands for.
+            runs: The possible runs, with the new ones.
+        """
+        if not shown_for:
+            return self
+        plan = self._copy()
+        plan.origin, plan._shown_for, plan.possible_runs = self, shown_for, dict(runs)
+        plan._runs_of_row = {
+            place: {seed: shown_for.get(name, name) for seed, name in by_seed.items()}
+            for place, by_seed in self._runs_of_row.items()
+        }
+        plan._planned, plan.claims = {}, {}
+        plan.items = {name: plan._get_item(name) for name in self.items}
+        plan.runs = plan._collect_runs()
+        return plan
+
+    def _copy(self) -> Plan:
         plan = copy.copy(self)
         for cached in ("wanted_by", "default_runs"):
             vars(plan).pop(cached, None)
-        plan.items = self.items | wider
-        plan.runs = plan._collect_runs()
         return plan
 
     def item(self, name: str) -> Item:
@@ -310,26 +368,26 @@ class Plan:
         """Return the names of the items that read a run, or that of the study."""
         if self.study:
             return [f"study_{self.study.path.stem}"]
-        return [item.name for item in self.wanted_by.get(run, ())]
+        return [item.name for item in self.wanted_by.get(self._shown_for.get(run, run), ())]
 
     @property
     def only_shipped(self) -> bool:
         """Whether nothing is trained and all items are drawn from the shipped results."""
         return self.runtime.get("reuse") == "shipped"
 
-    def caption(self, item: Item) -> str:
-        """Return the caption of an item. It begins with the data and the networks of its runs."""
+    def caption(self, item: Item, copies: Iterable[str] = ()) -> str:
+        """Return the caption of an item. It begins with what was trained; the runs `copies` had altered images."""
         runs = [self.possible_runs[name] for name in item.runs]
         entry = item.config
         if entry.paper_setting:
-            first = captions.compare_settings(item.paper, entry.paper_setting.strip(), runs, self.scale)
+            first = captions.compare_settings(entry.paper_setting.strip(), item.pair_with_cells(runs), copies)
         else:
             first = captions.describe_training(item.paper, runs)
         sentences = [
             first,
             captions.note_left_out(item.left_out),
             self.scale.texts.notes.get(item.name, ""),
-            entry.caption,
+            entry.caption.replace(SAME_GRADIENTS, captions.note_gradients(runs)),
         ]
         return re.sub(r"(?<![\d.])(\d+)\.0(?![\d.]\d|\d)", r"\1", " ".join(" ".join(sentences).split()))
 

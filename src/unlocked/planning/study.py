@@ -16,7 +16,7 @@ from typing import Any
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell
 from unlocked.papers.run import Run
-from unlocked.planning.captions import trains_as_the_paper
+from unlocked.planning.differences import list_differences
 from unlocked.planning.item import Planned
 from unlocked.planning.schema import as_list, expand_grid
 from unlocked.planning.selection import Selected, select_cells
@@ -27,7 +27,7 @@ from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, list_do
 
 MOST_RUNS = 10_000  # that a study may plan: every point of a grid has all tuning seeds and all seeds
 OWN_GRID = "tune."  # starts the entries of a method that are grids
-UNIMPORTANT = ("seed", "optim.lr", "measure.", "evaluation.")  # where a row may differ from a published cell
+
 
 type Change = Callable[[Run, Mapping[str, Any]], Run]
 
@@ -269,7 +269,7 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
                 given = shared | file.get_changes(name)
                 points = expand_grid(file.get_grid(name))
                 candidates = tuple(plan_candidate(name, method, given, values) for values in points)
-                cell = _find_published(plan, like, method) if file.published else None
+                cell = _find_published(like, method) if file.published else None
                 arms.append(Arm(name, next(iter(column.values()), None), candidates, cell))
         if file.published and not any(arm.published for arm in arms):
             right = f"needs `scale: paper`, and a method with all settings of a cell of {like.item.name}"
@@ -279,15 +279,11 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
     return Study(path, file, like, start, tuple(arms), runs)
 
 
-def _find_published(plan: Planned, like: Selected, run: Run) -> TableCell | None:
+def _find_published(like: Selected, run: Run) -> TableCell | None:
     """Return the accuracy in the table of `like` whose experiment a run is, before any tuning."""
-
-    def describe(run: Run) -> dict[str, Any]:
-        return {key: value for key, value in flatten(run.identity()).items() if not key.startswith(UNIMPORTANT)}
-
-    cells = like.item.cells if trains_as_the_paper(plan.scale, run.paper) else ()
-    accuracies = (cell for cell in cells if cell.metric == "accuracy" and cell.possible)
-    return next((cell for cell in accuracies if describe(plan.possible_runs[cell.possible[0]]) == describe(run)), None)
+    accuracies = (cell for cell in like.item.cells if cell.metric == "accuracy")
+    settings = {name: value for name, value in flatten(run.identity()).items() if name != "optim.lr"}
+    return next((cell for cell in accuracies if not list_differences(run.paper, cell, settings)), None)
 
 
 def _change_keeping(change: Change, run: Run, changes: Mapping[str, Any], given: Mapping[str, Any]) -> Run:

@@ -1,5 +1,6 @@
 """Finds the runs of published accuracies at the papers' own setting, shipped or local, and judges each."""
 
+import functools
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,6 +10,8 @@ from unlocked.items.cell import TableCell
 from unlocked.papers import PAPERS
 from unlocked.papers.acid.items import methods as gossip_methods
 from unlocked.papers.forward_gradient.items.names import name_method
+from unlocked.planning.captions import name_differences
+from unlocked.planning.differences import list_differences
 from unlocked.planning.plan import Item, Plan
 from unlocked.planning.selection import Selected, select_cells
 from unlocked.planning.shipped_files import UNFINISHED
@@ -35,14 +38,19 @@ class Training:
         return math.nan if self.record.diverged or tests.empty else 100 * float(tests.iloc[-1])
 
     @property
+    def accuracy(self) -> str:
+        """That accuracy with as many digits as the published one."""
+        return f"{self.percent:.{len(self.cell.value.partition('.')[2])}f}"
+
+    @property
     def last_test(self) -> str:
         """When that accuracy was measured, e.g. `epoch 12 of 100`. An unfinished run may have come further."""
         return describe_progress(self.record.run, self.record.series("test_accuracy")["step"].max())
 
-    @property
-    def copies(self) -> str:
-        """How its images differ from the original ones; empty if they do not."""
-        return str(self.record.summary["provenance"]["data"].get("copies") or "")
+    @functools.cached_property
+    def differences(self) -> str:
+        """How it differs from the published experiment, in words; empty at the paper's own setting."""
+        return name_differences(self.item.paper, [list_differences(self.item.paper, self.cell, self.record.row())])
 
     @property
     def precision(self) -> str:
@@ -52,15 +60,17 @@ class Training:
     @property
     def cost(self) -> str:
         """How long it has trained and on what, e.g. `3.9 min, H200`. That includes compiling, but not loading data."""
-        minutes = self.record.summary["durations"]["wall_seconds"] / 60
-        duration = f"{minutes:.1f} min" if minutes < 100 else f"{minutes / 60:.0f} h"
+        minutes = self.record.seconds / 60
+        duration = (
+            "not timed" if math.isnan(minutes) else f"{minutes:.1f} min" if minutes < 100 else f"{minutes / 60:.0f} h"
+        )
         return f"{duration}, {self.record.device.replace('cpu', 'CPU').replace('NVIDIA ', '')}"
 
     @property
     def verdict(self) -> str:
         if self.record.unfinished:
             return UNFINISHED
-        return NOT_JUDGED if self.copies else judge_accuracy(self.percent, self.cell)
+        return NOT_JUDGED if self.differences else judge_accuracy(self.percent, self.cell)
 
     @property
     def method(self) -> str:
@@ -79,7 +89,7 @@ class Training:
     @property
     def data(self) -> str:
         title = DATASETS[self.record.run["data.name"]].title
-        return f"{title} ({self.copies})" if self.copies else title
+        return f"{title}, but with {self.differences}" if self.differences else title
 
 
 @dataclass(frozen=True)
@@ -95,7 +105,7 @@ class Coverage:
 
 def measure_coverage(paper: str, on_gpu: Plan, trainings: Sequence[Training]) -> Coverage:
     """Return the coverage of a paper. Its headline is trained first, then the cells in the order of its tables."""
-    finished = (one for one in trainings if not one.record.unfinished)
+    finished = (one for one in trainings if not (one.record.unfinished or one.differences))
     planned = (on_gpu.items[one.item.name].cells[one.item.cells.index(one.cell)] for one in finished)
     trained = {name for cell in planned for name in cell.possible}  # by the plan's ids, whatever a run's precision
 
@@ -119,11 +129,13 @@ def list_accuracy_cells(item: Item) -> list[TableCell]:
 
 def _find_cells(sources: Sources) -> dict[str, tuple[Item, TableCell]]:
     """Return for each finished or begun run of a published accuracy the first table that prints it, and its cell."""
-    begun = sources.catalogue.known
+    catalogue = sources.catalogue
+    begun = catalogue.known
     places: dict[str, tuple[Item, TableCell]] = {}
     for item in sources.plan.items.values():
         for cell in list_accuracy_cells(item):
-            places |= {name: (item, cell) for name in cell.possible if name in begun and name not in places}
+            names = (name for shown in cell.possible if shown in begun for name in catalogue.list_precisions(shown))
+            places |= {name: (item, cell) for name in names if name in begun and name not in places}
     return places
 
 
@@ -133,15 +145,9 @@ def _is_early(name: str, sources: Sources) -> bool:
     return entry.state == UNFINISHED and entry.gradients < FEWEST_EPOCHS * count_gradients(run) / run["optim.epochs"]
 
 
-def _list_of_one_precision(sources: Sources) -> list[Training]:
+def list_trainings(sources: Sources) -> list[Training]:
+    """Return the runs of the scale `paper` that have come beyond their first epochs, in the order of the tables."""
     places = _find_cells(sources)
     names = [name for name in places if not _is_early(name, sources)]
     records = {record.run_id: record for record in (*sources.load_unfinished(names), *sources.load_records(names))}
     return [Training(*places[name], records[name]) for name in names if name in records]
-
-
-def list_trainings(*precisions: Sources) -> list[Training]:
-    """Return the runs of the scale `paper` that have come beyond their first epochs, in the order of the tables."""
-    items = [*precisions[0].plan.items]
-    trainings = [training for sources in precisions for training in _list_of_one_precision(sources)]
-    return sorted(trainings, key=lambda one: (items.index(one.item.name), one.item.cells.index(one.cell)))

@@ -16,8 +16,9 @@ from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning import published
+from unlocked.planning.differences import complete_experiment
 from unlocked.planning.plan import Item, Plan
-from unlocked.report.pending import MissingRuns, note_restarts, note_unfinished
+from unlocked.report.pending import MissingRuns, note_conditions, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.store.catalogue import can_draw
 
@@ -25,6 +26,7 @@ from unlocked.store.catalogue import can_draw
 def gather_context(item: Item, sources: Sources) -> Context:
     """Return the context for an item's function, from all that is known of its runs."""
     plan = sources.plan
+    item = plan.items[item.name] if plan.origin else item
     wanted = [name for name in item.possible_runs if name in plan.runs]
     has_final_values = bool(item.cells) and not item.curves and all(cell.metric == "accuracy" for cell in item.cells)
     frames, others = sources.gather(wanted, not has_final_values, item.config.over_time)
@@ -42,7 +44,8 @@ def gather_context(item: Item, sources: Sources) -> Context:
         raise MissingRuns(f"{lacks}: {sources.command(item.name)}")
     shown = item.showing({*frames.runs.index, *unfinished}) if item.experiments else item
     context = make_context(shown, plan, frames)
-    notes = note_copies(frames.runs, others) + note_restarts(frames.runs) + note_unfinished(unfinished)
+    notes = note_copies(frames.runs, others) + note_conditions(frames.runs) + note_restarts(frames.runs)
+    notes += note_unfinished(unfinished)
     if unfinished and item.config.over_time:
         notes += " Each is a thin line of its own, without a band."
     caption = context.caption + notes
@@ -52,26 +55,28 @@ def gather_context(item: Item, sources: Sources) -> Context:
 def make_context(item: Item, plan: Plan, frames: Frames) -> Context:
     """Return the context for an item's function, given the data of its runs."""
     rate = note_learning_rate(frames.runs) if item.config.kind == "figure" else ""  # tables state the rates in a note
+    copies = frames.runs.index[frames.column("data_copies").fillna("") != ""]
     return Context(
         name=item.name,
         title=item.title,
-        caption=plan.caption(item) + rate + note_of_copies(frames.runs),
+        caption=plan.caption(item, copies) + rate + note_of_copies(frames.runs),
         scale=plan.scale.name,
         frames=frames,
         seeds=plan.scale.seeds,
         claims=plan.claims,
         planned=len(item.runs),
         label=item.config.label,
-        rates=describe_rates(item.paper, plan),
+        rates=describe_rates(item, plan),
         cells=item.cells,
         source=PAPERS[item.paper].source if item.paper in PAPERS else "",
     )
 
 
-def describe_rates(paper: str, plan: Plan) -> str:
-    """Describe how the learning rates of a paper's runs were chosen, for the notes of tables."""
-    is_papers = paper in plan.scale.texts.papers_rates and "optim.lr" not in plan.scale.columns[paper]
-    return "the paper's for each method" if is_papers else "the scale's own, not tuned by method"
+def describe_rates(item: Item, plan: Plan) -> str:
+    """Say whether an item's runs have the paper's learning rates, for the notes of tables."""
+    pairs = item.pair_with_cells(map(plan.possible_runs.__getitem__, item.runs))
+    is_papers = all(run["optim.lr"] == complete_experiment(run.paper, cell)["optim.lr"] for cell, run in pairs)
+    return "the paper's for each method" if pairs and is_papers else "the scale's own, not tuned by method"
 
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:

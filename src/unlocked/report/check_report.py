@@ -26,6 +26,7 @@ def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
     plan = sources.plan
     words = selection if parse_words(selection)[0] else " ".join([*FIGURES, selection])
     names = dict.fromkeys(name for cell in select_cells(plan, words, any_seed=True) for name in cell.runs)
+    names = dict.fromkeys(name for shown in names for name in sources.catalogue.list_precisions(shown))
     begun = filter(sources.catalogue.known.__contains__, names)
     plotted = [name for name in begun if curve_check.is_published(plan.possible_runs[name], plan.items_of(name))]
     records = {}
@@ -87,10 +88,24 @@ def measure_shipped() -> pd.DataFrame:
     `curve` is the first of the published training's curves in `curves.csv`.
     """
     tables = []
-    for record in curve_check.load_shipped():
+    for record in curve_check.list_first_epochs():
         points = curve_check.pair_points(record.history, record.run)
         about = {"method": name_method(record.row()), "seed": record.run.seed, "curve": points["curve"].min()}
         tables.append(curve_distances.measure_distances(points).assign(**about))
     rows = pd.concat(tables).query(f"verdict != '{curve_distances.NOT_JUDGED}'")
     rows = rows.assign(quantity=rows["metric"].map(published_curves.QUANTITIES))
     return rows[["method", "seed", "curve", "quantity", "step", "distance", "between_seeds", "verdict"]]
+
+
+def measure_whole_curves() -> pd.DataFrame:
+    """Return how far the finished shipped runs are from the published curves, and the last values of both."""
+    rows = []
+    for record in (record for record in curve_check.load_shipped() if not record.unfinished):
+        points = curve_check.pair_points(record.history, record.run)
+        for (metric, block), curve in points.groupby(["metric", "block"], sort=False):
+            quantity = published_curves.QUANTITIES[metric] + (f", block {block}" if block >= 0 else "")
+            distance = ((curve["ours"] - curve["published"]) ** 2).mean() ** 0.5
+            last = curve.iloc[-1]
+            rows.append((name_method(record.row()), quantity, len(curve), distance, last["ours"], last["published"]))
+    columns = ["method", "quantity", "points", "distance", "ours", "published"]
+    return pd.DataFrame(rows, columns=columns).sort_values(["method", "quantity"], kind="stable")

@@ -104,7 +104,6 @@ class EvidenceTable:
     scales: list[Sources]  # the nearest to the papers' first
     findings: dict[str, Finding]  # by claim
     trainings: list[Training]  # of published accuracies, at the paper's own setting
-    other_precisions: Sequence[Sources] = ()  # of that setting, if they have runs
 
     def select_claims(self, paper: str) -> list[Finding]:
         """Return the findings on a paper's claims, the main ones first."""
@@ -149,7 +148,9 @@ def list_scales(sources: Sources) -> list[Sources]:
     A scale with changed settings comes last, because nothing is known about how near it is.
     """
     plan = sources.plan
-    runtime = plan.runtime
+    runtime = {key: value for key, value in plan.runtime.items() if key != "precision"}  # all precisions count
+    if runtime != plan.runtime:
+        sources = replace(sources, plan=Plan(plan.scale.source, plan.overrides, runtime))
     shipped = paths.writable_path(FIGURES)  # commands must not write into an installed package
     scales = []
     for name in dict.fromkeys([*SHIPPED_SCALES, *list_scale_names(), plan.scale.name]):
@@ -167,8 +168,7 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     """Return the table of evidence, given the result of `list_scales`."""
     unchanged = {sources.plan.scale.name: sources for sources in scales if not sources.plan.overrides}
     paper, narrow = unchanged["paper"], unchanged["photographs"]
-    others = _list_other_precisions(paper)
-    own_setting = [(sources, _gather_runs(sources, VERDICTS)) for sources in (paper, *others)]
+    own_setting = _gather_runs(paper, VERDICTS)
     narrow_nets = narrow, _gather_runs(narrow, VERDICTS)
     gather_stand_in = functools.cache(functools.partial(_gather_runs, paper))
     shipped = claims.read(FIGURES / "photographs" / CLAIMS / "verdicts.csv").fillna({"printed_refusal": ""})
@@ -178,9 +178,8 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
         if claim.parts[name].computed:  # the shipped table has the result, which takes seconds
             part = claims.describe_part(computed[claim.id, name])
             return Comparison(part, NO_TRAINING, paper, paper.plan.items[VERDICTS])
-        for sources, frames in own_setting:
-            if (comparison := _judge(claim.id, name, OWN_SETTING, sources, frames)).is_tested:
-                return comparison
+        if (comparison := _judge(claim.id, name, OWN_SETTING, paper, own_setting)).is_tested:
+            return comparison
         if stand_in := claim.config.narrow:
             return _judge(claim.id, name, NARROW_NETS, paper, gather_stand_in(stand_in), stand_in)
         return _judge(claim.id, name, NARROW_NETS, *narrow_nets)
@@ -188,7 +187,7 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     findings = {
         key: Finding(claim, [compare(claim, name) for name in claim.parts]) for key, claim in paper.plan.claims.items()
     }
-    return EvidenceTable(scales, findings, list_trainings(paper, *others), others)
+    return EvidenceTable(scales, findings, list_trainings(paper))
 
 
 def _gather_runs(sources: Sources, item: str) -> Frames:
@@ -199,15 +198,8 @@ def _judge(key: str, name: str, setting: str, sources: Sources, frames: Frames, 
     """Return a part of a claim, judged on its own cells, or on the curves of a `target` that stands in for them."""
     claim, item = sources.plan.claims[key], sources.plan.items[target]
     pairs = None if target == VERDICTS else claim.parts[name].find_pairs(item.curves)
-    return Comparison(claims.describe_part(claims.judge_part(claim, name, frames, pairs)), setting, sources, item)
-
-
-def _list_other_precisions(sources: Sources) -> list[Sources]:
-    """Return the same scale in float32 or bfloat16, whichever `sources` is not, if there are such runs."""
-    runtime = sources.plan.runtime
-    others = [name for name in ("float32", "bfloat16") if name != runtime.get("precision", "float32")]
-    plans = (plan_scale(sources.plan.scale.name, **{**runtime, "precision": name}) for name in others)
-    return [other for plan in plans if (other := Sources(plan, sources.results, sources.figures)).catalogue.known]
+    part = claims.judge_part(claim, name, frames, pairs, only_published=setting == OWN_SETTING)
+    return Comparison(claims.describe_part(part), setting, sources, item)
 
 
 def describe_size(names: Sequence[str], sources: Sources) -> str:

@@ -76,7 +76,7 @@ def _measure_cell(cell: TableCell, selection: str, sources: Sources) -> dict[str
     return {
         "accuracy": accuracy,
         "size": size or (describe_size(begun, sources) if begun else f"at the scale {sources.plan.scale.name}"),
-        "command": format_command(sources, f"{selection} seed={seeds}", sources.has_packed(names)),
+        "command": format_command(sources, f"{selection} seed={seeds}", names, sources.has_packed(names)),
         "time": sources.time_runs(names),
     }
 
@@ -135,7 +135,7 @@ def render(sources: Sources) -> str:
         item.name: {
             "item": item,
             "versions": _list_versions(item.name, scales, asked_for),
-            "published": _list_published(item.name, [scales[0], *evidence.other_precisions, *scales[1:]], asked_for),
+            "published": _list_published(item.name, scales, asked_for),
             "claims": evidence.list_claims_in(item.name),
         }
         for paper in PAPERS

@@ -1,4 +1,4 @@
-"""What tables and figures say of runs that are not finished, or were not trained in one piece."""
+"""What tables and figures say of runs that are not finished, or were not trained as usual."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -36,6 +36,17 @@ def note_restarts(runs: pd.DataFrame) -> str:
     if len(restarts) > _NAMED:
         named += f" So did {len(restarts) - _NAMED} more, at other times."
     return named
+
+
+def note_conditions(runs: pd.DataFrame) -> str:
+    """Return a sentence for a caption on each group of runs that was trained in a lower precision, or has a remark."""
+    conditions = runs["conditions"].dropna() if "conditions" in runs else pd.Series()
+    sentences = []
+    for text, group in conditions.groupby(conditions, sort=False):
+        named = f" ({', '.join(group.index)})" if len(group) <= _NAMED else ""
+        which = "Ours" if len(group) == len(runs) else f"{len(group)} of our {len(runs)} runs{named}"
+        sentences.append(f" {which} {'was' if len(group) == 1 else 'were'} trained {text}.")
+    return "".join(sentences)
 
 
 def write_placeholder(item: Item, sources: Sources) -> list[Path]:

@@ -156,11 +156,15 @@ class Sources:
     figures: Path
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "plan", self.plan.including(self.catalogue.known))
+        catalogue = self.catalogue
+        families = [*map(catalogue.list_precisions, catalogue.variants)]
+        shown_for = {name: catalogue.choose_shown(name) for family in families for name in family}
+        plan = (self.plan.origin or self.plan).preferring(shown_for, catalogue.runs)
+        object.__setattr__(self, "plan", plan.including(catalogue.known))
 
     @cached_property
     def catalogue(self) -> Catalogue:
-        return Catalogue(self.plan, self.results, self.figures)
+        return Catalogue(self.plan.origin or self.plan, self.results, self.figures)
 
     def found(self, path: str | Path) -> Path:
         """Return the path of a file in the folder of figures or, if none was built there, of the shipped one.
@@ -354,6 +358,11 @@ class Sources:
     def rows(self) -> dict[str, dict[str, Any]]:
         """The finished runs as plain values by id, which are quick to look up."""
         return self.runs.runs.filter(_LOOKED_UP).to_dict("index")
+
+    @cached_property
+    def altered(self) -> set[str]:
+        """The finished runs whose images were not the original ones."""
+        return {name for name, row in self.rows.items() if isinstance(text := row.get("data_copies"), str) and text}
 
     def has_packed(self, names: Iterable[str]) -> bool:
         """Return whether any of the runs is finished but has no record here, so that only `again=true` trains it."""

@@ -19,6 +19,7 @@ from unlocked.planning.config import read_yaml
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.plugin_code import UNREADABLE
 from unlocked.store import checkpoints, images, integrity, migrations, provenance
+from unlocked.store.remarks import find_remark
 
 START_UP_SECONDS = 0.5  # estimated core seconds that a training's job takes besides the training
 RUN_ID = re.compile(r"(?!damaged-).+-[0-9a-f]{8}")
@@ -64,19 +65,27 @@ class Catalogue:
     """The records and checkpoints in `results`, and the runs that were shipped or packed into `figures`."""
 
     def __init__(self, plan: Plan, results: Path, figures: Path = Path(os.devnull)) -> None:
-        self.runs = plan.possible_runs
         self.results = results
-        scale = plan.scale.name
-        self.recorded = {path.name for path in list_folders(results, scale, [_RECORD])} & self.runs.keys()  # or stale
-        self.begun = {path.name for path in list_folders(results, scale, [_CHECKPOINT])} & self.runs.keys()
         self.table = shipped_files.find_table(figures, plan.scale)
         self.list_tables = functools.partial(shipped_files.list_tables, figures, plan.scale)
+        rows = [
+            (row, table)
+            for table in self.list_tables()
+            for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients"))
+        ]
+        recorded, begun = (
+            {path.name for path in list_folders(results, plan.scale.name, [file])} for file in (_RECORD, _CHECKPOINT)
+        )
+        variants = plan.find_variants([*recorded, *begun, *(row["run"] for row, _ in rows)])
+        self.variants = {name: [run.id for run in runs] for name, runs in variants.items()}  # in lower precisions
+        self.runs = plan.possible_runs | {run.id: run for runs in variants.values() for run in runs}
+        self.recorded = recorded & self.runs.keys()  # or stale
+        self.begun = begun & self.runs.keys()
         self.packed: dict[str, float] = {}  # finished runs that can be shown, with their seconds on a CPU or 0
         self._listed: dict[str, Entry] = {}  # what the tables say
         shipped = shipped_files.read_seconds(shipped_files.find_table(Path(os.devnull), plan.scale))
-        for table in self.list_tables():
-            for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients")):
-                self._add_row(row, table, row["run"] in shipped)
+        for row, table in rows:
+            self._add_row(row, table, row["run"] in shipped)
         self.list_saved = functools.cache(lambda name: checkpoints.list_saved(self.folder(name)))
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), self.runs[name]))
         self._slowness = functools.cache(self._measure_slowness)
@@ -119,6 +128,16 @@ class Catalogue:
         if listed.state == "missing" and name in self.begun:
             return Entry("stale", self.folder(name))
         return listed
+
+    def list_precisions(self, name: str) -> list[str]:
+        """Return a run, and those that there are of the same experiment and seed in other precisions."""
+        families = ([first, *others] for first, others in self.variants.items())
+        return next((family for family in families if name in family), [name])
+
+    def choose_shown(self, name: str) -> str:
+        """Return which of `list_precisions` cells show: a finished run before one that has begun, float32 first."""
+        states = ["finished", "unfinished", "missing", "stale"]
+        return min(self.list_precisions(name), key=lambda other: states.index(self.look_up(other).state))
 
     def shows_record(self, name: str) -> bool:
         """Return whether tables and figures use a run's record here. They use none that is stale."""
@@ -205,6 +224,7 @@ class Catalogue:
             is_here = device != "cpu" or origin["hardware"]["processor"] == provenance.processor_name()
             if (
                 is_here
+                and find_remark(summary).is_timed
                 and not is_mixed
                 and (summary["status"], device, origin["threads"]) == ("completed", run.runtime.kind, threads)
             ):

@@ -30,6 +30,7 @@ from unlocked.settings import flatten
 from unlocked.store import checkpoints, integrity, migrations
 from unlocked.store.catalogue import RUN_ID, list_folders
 from unlocked.store.provenance import NULL_GPU
+from unlocked.store.remarks import find_remark
 
 SCHEMA = json.loads((config.ROOT / "workflow" / "schemas" / "record.schema.json").read_text())
 REPLACED = (*integrity.FILES, "summary.json", "summary.json.new", integrity.WEIGHTS, integrity.COUNTS_FOR, "wandb")
@@ -81,6 +82,17 @@ class Record:
         return ", ".join(dict.fromkeys(filter(None, (leg["device"] for leg in legs)))) or self.run.device
 
     @property
+    def seconds(self) -> float:
+        """How long it has trained; NaN if its record also counts other time."""
+        return float(self.summary["durations"]["wall_seconds"]) if find_remark(self.summary).is_timed else math.nan
+
+    @property
+    def conditions(self) -> str:
+        """How it was trained, if that is unusual: `in bfloat16, with the compiled step ...`."""
+        precision = self.run.identity().get("runtime.precision")
+        return ", ".join(filter(None, [precision and f"in {precision}", find_remark(self.summary).text]))
+
+    @property
     def restarts(self) -> list[float]:
         """The epochs at which the training went on from a small state; the steps, if it has no epochs."""
         epochs = self.run.get("optim.epochs")
@@ -123,6 +135,7 @@ class Record:
         """
         summary = self.summary
         provenance = self.summary["provenance"]
+        durations = summary["durations"] if find_remark(summary).is_timed else {}
         return {
             **flatten(self.run.identity()),
             "runtime.device": self.run.device,
@@ -130,10 +143,11 @@ class Record:
             "diverged": self.diverged,
             **({UNFINISHED: self.unfinished} if self.unfinished else {}),
             **({"restarts": self.describe_restarts()} if self.restarts else {}),
+            **({"conditions": self.conditions} if self.conditions else {}),
             **{name: math.nan if value is None else value for name, value in summary["metrics"].items()},
             **{f"counts.{name}": count for name, count in summary["counts"].items()},
-            "wall_seconds": summary["durations"]["wall_seconds"],
-            "gradient_seconds": summary["durations"].get("gradient_seconds", math.nan),
+            "wall_seconds": self.seconds,
+            "gradient_seconds": durations.get("gradient_seconds", math.nan),
             "memory_mb": summary["peak_memory_mb"],
             "gpu_memory_mb": summary.get("peak_gpu_memory_mb", math.nan),
             **{name: provenance[name] for name in ("commit", "dirty", "code", "threads", "versions", "hardware")},

@@ -26,6 +26,7 @@ lazy from wandb.sdk.lib.wbauth.wbnetrc import read_netrc_auth
 from unlocked._utils.console import say
 from unlocked.errors import DataError, choose, format_one_line
 from unlocked.papers.run import Run, Runtime
+from unlocked.planning.captions import describe_run
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.store.provenance import describe_process
 lazy from unlocked.store.record import Record
@@ -190,6 +191,7 @@ def start_wandb(run: Run, folder: Path, items: Iterable[str], mode: str, first_s
         name = read_id(place) or name
     is_online = mode == "online" and is_reachable()
     options = {"mode": "online" if is_online else "offline", "resume": "allow" if is_online and continued else None}
+    options["notes"] = describe_run(run)
     shutil.rmtree(place, ignore_errors=True)
     place.mkdir(parents=True, exist_ok=True)
     tags = list_tags(run, items, describe_process()["commit"])

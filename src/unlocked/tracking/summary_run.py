@@ -22,7 +22,7 @@ from unlocked.tracking.logger import (
     shorten_tag,
 )
 
-VALUES = ("status", *METRICS, "wall_seconds", "commit")  # results per run
+VALUES = ("status", *METRICS, "wall_seconds", "commit", "conditions")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
 
 

@@ -16,6 +16,7 @@ lazy import wandb
 from unlocked._utils.console import say
 from unlocked._utils.units import plural
 from unlocked.errors import DataError, format_one_line
+from unlocked.planning.captions import describe_run
 from unlocked.report.sources import Sources
 from unlocked.store.integrity import hash_summary, unseal_summary
 from unlocked.store.record import Record
@@ -47,11 +48,14 @@ class RemoteRun:
 def replay(record: Record, sources: Sources, **options: Any) -> Path:
     """Write a record as a W&B run, and return the folder of W&B's files. `options` are arguments of `wandb.init`."""
     tags = logger.list_tags(record.run, sources.plan.items_of(record.run_id), record.summary["provenance"]["commit"])
-    notes = f"This run {record.describe_restarts()}." if record.restarts else None
     if record.history.empty:
         tags.append(NO_HISTORY)
-        notes = "Only settings and final values are known, from runs.csv."
-    opened = logger.open_run(record.run, tags, REPLAY_SETTINGS, notes=notes, **options)
+        notes = ["Only settings and final values are known, from runs.csv."]
+    else:
+        copies = record.summary["provenance"]["data"].get("copies", "")
+        notes = [describe_run(record.run, copies), record.conditions and f"It was trained {record.conditions}."]
+        notes += [f"It {record.describe_restarts()}."] * bool(record.restarts)
+    opened = logger.open_run(record.run, tags, REPLAY_SETTINGS, notes=" ".join(filter(None, notes)), **options)
     logger.log_rows(opened, record.history.to_dict("records"))
     logger.finish_run(opened, 0, {"status": record.summary["status"], **record.summary["metrics"]})
     return Path(opened.settings.sync_dir)

@@ -3,6 +3,7 @@
 Snakemake imports this at every start, perhaps in a Python that has neither torch nor pandas.
 """
 
+import itertools
 import re
 import shlex
 from collections.abc import Container, Mapping
@@ -14,6 +15,7 @@ from unlocked import revision
 from unlocked.errors import SettingError, choose
 from unlocked.papers import PAPERS
 from unlocked.planning import config, published, study_files
+from unlocked.planning.differences import read_recipe
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.sheet import About
 from unlocked.planning.shipped_files import OWN, is_shipped
@@ -107,9 +109,10 @@ class Setup:
             parts += map(published.read_cells, PAPERS)
         if item.config.kind == "table":
             parts.append(published.digest_values(item.paper, item.id))
-        for name in item.possible_runs:
+        parts += map(read_recipe, PAPERS)
+        for name in itertools.chain(*map(self.catalogue.list_precisions, item.possible_runs)):
             if name in trained or (name in self.catalogue.recorded and self.catalogue.is_valid(name)):
-                parts.append((name, self.plan.possible_runs[name].code))
+                parts.append((name, self.catalogue.runs[name].code))
             else:
                 parts.append((self.catalogue.has_result(name), self.catalogue.unfinished.get(name)))
         return revision.digest(repr(parts), self.settings.results)
