@@ -11,10 +11,14 @@ MISSED = "missed"
 NOT_JUDGED = "not judged"
 
 
+def find_band(cell: TableCell) -> float:
+    """Return the points by which one seed may differ from a published mean: three deviations, or the least band."""
+    return max(DEVIATIONS * float(cell.deviation), NARROWEST_BAND[cell.repeats])
+
+
 def judge_accuracy(percent: float, cell: TableCell) -> str:
-    """Return whether one seed meets a published mean: it does within three published deviations, or the least band."""
+    """Return whether one seed meets a published mean."""
     if cell.repeats not in NARROWEST_BAND or not cell.deviation:
         return NOT_JUDGED
-    band = max(DEVIATIONS * float(cell.deviation), NARROWEST_BAND[cell.repeats])
-    excess = abs(percent - float(cell.value)) - band
+    excess = abs(percent - float(cell.value)) - find_band(cell)
     return MET if round(excess, 9) <= 0 else MISSED

@@ -36,7 +36,6 @@ class About(Settings):
     about_paper: dict[str, Any] = setting(None, "another description for the runs of a paper", empty=dict)
     notes: dict[str, Any] = setting(None, "a sentence for the caption of a table or figure, by its name", empty=dict)
     warnings: dict[str, Any] = setting(None, "what is said before the runs of a paper are trained", empty=dict)
-    papers_rates: tuple[str, ...] = setting((), "papers whose own learning rates the runs have", names=PAPERS)
     judges_claims: bool = setting(True, "whether the runs are good enough for verdicts")
     job_minutes: float = setting(
         30.0, "on a cluster, runs that take less than a tenth of this time share jobs", above=0, most=1e6

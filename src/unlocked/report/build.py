@@ -45,10 +45,9 @@ def gather_context(item: Item, sources: Sources) -> Context:
     shown = item.showing({*frames.runs.index, *unfinished}) if item.experiments else item
     context = make_context(shown, plan, frames)
     notes = note_copies(frames.runs, others) + note_conditions(frames.runs) + note_restarts(frames.runs)
-    notes += note_unfinished(unfinished)
-    if unfinished and item.config.over_time:
-        notes += " Each is a thin line of its own, without a band."
-    caption = context.caption + notes
+    caption = context.caption + notes + note_unfinished(unfinished)
+    if unfinished and item.config.over_time:  # first, as the setting names epochs that these curves do not have
+        caption = f"{note_unfinished(unfinished).strip()} Each is a thin line, without a band. {context.caption}{notes}"
     return replace(context, caption=caption, unfinished=unfinished, planned=len(shown.runs or item.possible_runs))
 
 

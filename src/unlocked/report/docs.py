@@ -21,7 +21,7 @@ from unlocked.items.agreement import rate_agreement
 from unlocked.items.output import draw_picture, write_text
 from unlocked.planning.shipped_files import PARTIAL, TABLE
 from unlocked.report import costs, gallery, overview
-from unlocked.report.check_report import measure_shipped
+from unlocked.report.check_report import measure_shipped, measure_whole_curves
 from unlocked.report.evidence import SHIPPED_SCALES, EvidenceTable, gather_evidence, plan_scale
 from unlocked.report.sources import FIGURES, SUMS, Sources
 from unlocked.report.templates import DISTANCES, render_passage
@@ -84,7 +84,7 @@ def _render_changed(evidence: EvidenceTable) -> dict[Path, str]:
     }
     context: dict[str, Any] = {"evidence": evidence, "scales": scales, "distances": pd.read_csv(io.StringIO(distances))}
     context |= {"cost_by_kind": costs.tabulate_by_kind, "rate_agreement": rate_agreement}
-    context |= {"guess_ranks": guess_ranks}
+    context |= {"guess_ranks": guess_ranks, "measure_whole_curves": measure_whole_curves}
     for path in (paths.ROOT / "README.md", *sorted((paths.ROOT / "docs").glob("*.md"))):
         if _MARKER.search(text := _read_text(path)):
             texts[path] = fill_passages(text, **context)

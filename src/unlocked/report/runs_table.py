@@ -205,7 +205,8 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
     parts += [
         f"{count} {words}" for words, count in Counter(outcomes.values()).items() if words not in ("", travel.RESTORED)
     ]
-    if others := sum(name not in plan.possible_runs for name in restored):
+    variants = {run.id for runs in plan.find_variants(restored).values() for run in runs}
+    if others := len({*restored} - plan.possible_runs.keys() - variants):
         parts.append(f"tables show {others} of them only with the --scale, --set and --runtime of their training")
     if travel.BUSY in outcomes.values():
         raise DataError(f"{'; '.join(parts)}: stop the training, and run the command again")

@@ -9,7 +9,7 @@ from typing import Any
 import jinja2
 
 from unlocked._utils import paths
-from unlocked._utils.units import human_time, plural
+from unlocked._utils.units import human_time, join_words, plural
 from unlocked.analysis import claims
 from unlocked.papers import PAPERS
 from unlocked.planning.shipped_files import PARTIAL
@@ -40,7 +40,7 @@ def load_template(name: str) -> jinja2.Template:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-    filters = (human_time, plural, claims.format_interval, data_uri, pick)
+    filters = (human_time, join_words, plural, claims.format_interval, data_uri, pick)
     environment.filters |= {function.__name__: function for function in filters}
     environment.globals |= {"papers": PAPERS, "in_clone": IN_CLONE}
     return environment.get_template(name)

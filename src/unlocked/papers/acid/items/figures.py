@@ -49,6 +49,8 @@ def large_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
         label = str(line.get_label())
         line.set_label(label + last.get(label, ""))
     axes[0].set(xlabel=EPOCHS, ylabel=LOSS)
+    if (losses := numbers.loc[numbers["metric"] == "train_loss", "mean"]).max() > 30 * losses.min():
+        axes[0].set_yscale("log")
     axes[1].set(xlabel=EPOCHS, ylabel="test accuracy of the average (%)")
     style.show_percent(axes[1])
     where = f"{numbers['workers'].max()} workers"

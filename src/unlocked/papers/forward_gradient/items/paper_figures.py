@@ -35,6 +35,17 @@ def _select_published(context: Context) -> pd.DataFrame:
     return points[points["item"] == context.name.removeprefix("forward_gradient_")]
 
 
+def _name_epochs(numbers: pd.DataFrame, context: Context) -> pd.DataFrame:
+    """Return curves with their true `epoch`. If they are smoothed, they are drawn at the `smoothed_epoch`."""
+    if not _has_papers_size(context):
+        return numbers
+    return numbers.assign(epoch=numbers["step"] / published_curves.EPOCH, smoothed_epoch=numbers["epoch"])
+
+
+def _place_curves(numbers: pd.DataFrame) -> pd.DataFrame:
+    return numbers.assign(epoch=numbers.get("smoothed_epoch", numbers["epoch"]))
+
+
 def _add_legend(figure: Canvas, is_overlaid: bool, columns: int) -> None:
     keys = {"training": overlay.LINE, "test": overlay.TEST}
     if is_overlaid:
@@ -104,13 +115,13 @@ def losses_by_block(numbers: pd.DataFrame, context: Context) -> Canvas:
 
 def _losses(context: Context) -> pd.DataFrame:
     frames = published_curves.smooth_frames(context.frames) if _has_papers_size(context) else context.frames
-    return sort_by_method(frames).curves(list(LOSSES), METHOD)
+    return _name_epochs(sort_by_method(frames).curves(list(LOSSES), METHOD), context)
 
 
 @drawn_from(_losses)
 def losses_over_epochs(numbers: pd.DataFrame, context: Context) -> Canvas:
     """Figures 3 and 6."""
-    return _draw_losses(numbers, context, "epoch", "cross-entropy (nats)")
+    return _draw_losses(_place_curves(numbers), context, "epoch", "cross-entropy (nats)")
 
 
 def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
@@ -129,7 +140,7 @@ def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
     curves = pd.concat(shown.curve(metric, ["auxiliary", "index"]) for metric in metrics)
     lost = frames.runs.groupby("auxiliary", sort=False)["diverged"].sum().reset_index()
     kept = curves[(curves["step"] > 0) | (curves["metric"] == "cosine")]
-    return lost.merge(kept, how="left", on="auxiliary").rename(columns={"index": "block"})
+    return _name_epochs(lost.merge(kept, how="left", on="auxiliary").rename(columns={"index": "block"}), context)
 
 
 @drawn_from(_local_losses_and_cosines)
@@ -139,6 +150,7 @@ def local_guesses(numbers: pd.DataFrame, context: Context) -> Canvas:
     def look(auxiliary: str) -> dict[str, Any]:
         return {"label": auxiliary, "color": AUXILIARY_COLOURS.get(auxiliary, style.PURPLE)}
 
+    numbers = _place_curves(numbers)
     published = _select_published(context)
     is_overlaid = _has_papers_size(context)
     along, upper, lower = ("step", "the start", "all epochs") if is_overlaid else ("epoch", "ours", "published")
