@@ -65,8 +65,8 @@ def _normalise(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return settings in one spelling. A table's NaN becomes None, and None the value that it stands for."""
     values = {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}
     values = {name: value if value == value else None for name, value in values.items()}
-    if values.get("data.name") in DATASETS:
-        about = DATASETS[values["data.name"]]
+    if (data := str(values.get("data.name"))) in DATASETS:
+        about = DATASETS[data]
         values["data.augmentation"] = values.get("data.augmentation") or about.augmentation
         values["data.size"] = None if values.get("data.size") == about.size else values.get("data.size")
     if "model.auxiliary_width" in values:

@@ -30,7 +30,7 @@ from unlocked.planning.sheet import Row, load_scale
 from unlocked.planning.study import Study, plan_study, read_study
 from unlocked.planning.words import parse_words
 from unlocked.plugins import load_plugins
-from unlocked.settings import build, flatten, list_dotted_names, prefixing_errors
+from unlocked.settings import build, flatten, list_dotted_names, plain, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 SCALED = ("data.name", "model.width")  # settings in which a run may differ from its published cell
@@ -309,7 +309,8 @@ class Plan:
             if name.rpartition("-")[0] in stems and run.get("runtime.precision") == "float32":
                 for precision in PRECISIONS:
                     with suppress(SettingError):  # not every method has every precision
-                        if (variant := replace(run, runtime=replace(run.runtime, precision=precision))).id in others:
+                        runtime = build(type(run.runtime), plain(run.runtime) | {"precision": precision})
+                        if (variant := replace(run, runtime=runtime)).id in others:
                             variants.setdefault(name, []).append(variant)
         return variants
 

@@ -160,7 +160,7 @@ def _format_settings(run: Run) -> str:
     settings = {
         name: value for name, value in flatten(run.identity()).items() if name not in ("paper", "scale", "seed")
     }
-    words = (f"{name}={json.dumps(value, separators=',:').strip('"')}" for name, value in settings.items())
+    words = (f"{name}={json.dumps(value, separators=(',', ':')).strip('"')}" for name, value in settings.items())
     return textwrap.fill(f"All settings: {' '.join(words)}", 120, break_on_hyphens=False, subsequent_indent="  ")
 
 

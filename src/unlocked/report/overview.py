@@ -71,12 +71,12 @@ def _draw_accuracies(ax: Axes, beside: Axes, accuracies: pd.DataFrame) -> None:
     ax.axvline(0, color="0.35", linewidth=0.7, zorder=1.5)
     ax.set_yticks(range(len(labels)), labels)
     for tick in ax.get_yticklabels():
-        tick.set_weight("normal" if tick.get_text() in accuracies["label"].array else "bold")
+        tick.set_fontweight("normal" if tick.get_text() in accuracies["label"].array else "bold")
     ax.use_sticky_edges = False
     ax.set(ylim=(len(labels) - 0.4, -0.6), xlabel="ours − paper (points)", title="test accuracy (%), one seed")
     beside.set_ylim(ax.get_ylim())
     ax.tick_params(axis="y", length=0)
     ax.grid(False)
-    handles = [Line2D([], [], label=name, **look) for name, look in _LOOKS.items()]
+    handles: list[Any] = [Line2D([], [], label=name, **look) for name, look in _LOOKS.items()]
     handles.append(Patch(color=_BAND, label="tolerance"))
     ax.legend(handles=handles, loc="center right", handlelength=1, borderaxespad=0)
