@@ -48,7 +48,9 @@ def draw_overview(points: pd.DataFrame) -> Canvas:
     _draw_accuracies(left, beside, accuracies)
     for _, curve in points.groupby("run", sort=False):
         right.plot(curve["epoch"], curve["loss"], **choose_look_by_rate(*curve.iloc[0][["method", "rate"]]))
-    right.set(xlabel="epoch", ylabel="training loss", yscale="log", title="64 workers: gossip on a ring, and all-reduce")
+    right.set(
+        xlabel="epoch", ylabel="training loss", yscale="log", title="64 workers: gossip on a ring, and all-reduce"
+    )
     right.legend(loc="lower left")
     return figure
 
