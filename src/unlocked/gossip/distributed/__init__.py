@@ -15,6 +15,7 @@ Only `AsyncGossip` (in `async_gossip`) uses:
 - `means` and `reduction`: the service's and a worker's part in a mean over workers.
 - `buffers`: the tensors of a model that are not trained.
 - `parameters` and `edits`: the synchronisation of a model with its worker's vectors, also after loads.
-- `steps`: the detection of the optimiser's steps.
+- `steps` and `unseen_updates`: the detection of the optimiser's steps, and of updates without one.
+- `weight_copies`: the copies of the weights that some optimisers keep.
 - `torch_internals`: the private names of torch that these need.
 """

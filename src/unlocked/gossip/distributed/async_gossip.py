@@ -33,7 +33,8 @@ from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
 from unlocked.gossip.distributed.edits import total_norm
 from unlocked.gossip.distributed.parameters import ModelVectors, as_real, hash_layout, list_trained
-from unlocked.gossip.distributed.steps import Steps, unwrap_model
+from unlocked.gossip.distributed.steps import Steps, run_eagerly, unwrap_model
+from unlocked.gossip.distributed.weight_copies import WeightCopies
 from unlocked.gossip.distributed.wire import interface_address, join_threads
 
 VERSION = 2  # format of `state_dict`; states of version 1 have no version number
@@ -50,7 +51,7 @@ class AsyncGossip:
 
     Gossip averages the parameters that need a gradient, including the optimiser's outside the model. They may be tied,
     complex, of different types and on several devices; x has the widest type. They must be dense; their gradients need
-    not be.
+    not be. A copy of the weights in the optimiser's state, as of a schedule-free one, is averaged with them.
 
     Other tensors stay local during training. At the start they get rank 0's values, and in `average_` and `mean`:
 
@@ -136,6 +137,9 @@ class AsyncGossip:
         self._log = (log, log_every)
         self._model = model = unwrap_model(model, within)
         parameters = list_trained(model, optimizer)
+        self._copies = WeightCopies()
+        self._copies.search(optimizer)
+        parameters += self._copies.locate()
         self._within = within
         self._rank_within = start.rank_within(parameters, process_group, within)
         settings: dict[str, Any] = {"graph": start.serialise_graph(graph), "rate": rate, "momentum": momentum}
@@ -175,7 +179,14 @@ class AsyncGossip:
             self._vectors, self._graph, node, rate=rate, key=key, timeout=self.timeout, **options
         )
         self._steps = Steps(
-            self._model, optimizer, self._vectors, self._averaging, self._after_step, self._within, self._grow
+            self._model,
+            optimizer,
+            self._copies,
+            self._vectors,
+            self._averaging,
+            self._after_step,
+            self._within,
+            self._grow,
         )
         self._service: Client | None = None
         if channel is not None:
@@ -226,6 +237,7 @@ class AsyncGossip:
         """
         return self._steps.make(step_fn)
 
+    @run_eagerly
     def refresh_(self) -> None:
         """Give the model the averagings since the last step. Call it between loading a batch and the forward pass.
 
@@ -242,6 +254,9 @@ class AsyncGossip:
         vectors = self._vectors
         sharded = any(hasattr(p, "to_local") for p in vectors.parameters)
         if sharded or vectors.outer is not None or self._within is not None:
+            if self._copies.keys:
+                right = "keeps a copy of the weights, which cannot be averaged with `outer`, `within` or FSDP"
+                raise SettingError("optimizer's state", ", ".join(sorted(self._copies.keys)), right)
             right = (
                 "must stay the same with `outer`, `within` or FSDP: before they change, call average_() and close(); "
                 "then make another AsyncGossip, on all ranks, which begins with rank 0's model"
@@ -305,6 +320,7 @@ class AsyncGossip:
             self._seconds_waited += time.perf_counter() - begun
             return bool(condition())
 
+    @run_eagerly
     def average_(self, timeout: float | timedelta | None = None) -> int:
         """Replace parameters, x̃ and buffers by their means over all workers. Return the number of workers in it.
 
@@ -357,6 +373,7 @@ class AsyncGossip:
             for tensor, value in mean.others:
                 buffers.overwrite(tensor, value)
 
+    @run_eagerly
     def mean(self, timeout: float | timedelta | None = None) -> dict[str, Any]:
         """Return the model's `state_dict` with the means of parameters and buffers over all workers.
 
@@ -424,6 +441,7 @@ class AsyncGossip:
         self._distance = verdict.distance
         return len(verdict.ranks), mean
 
+    @run_eagerly
     def statistics(self) -> dict[str, Any]:
         """Return this worker's statistics so far.
 
@@ -452,9 +470,16 @@ class AsyncGossip:
                 "gradient_seconds": self._vectors.unit,
                 "consensus_distance": self._distance,
                 "peer_distance": self._vectors.distance,
-                "gossip": self._averaging.stop_reason
-                or ((self._service.failure or "runs") if self._service else "alone"),
+                "gossip": self._averaging.stop_reason or self._describe_status(),
             }
+
+    def _describe_status(self) -> str:
+        if self._service is None:
+            return "alone"
+        vectors = self._vectors
+        if not (self._counts["steps"] or vectors.is_stepping or vectors.edits.loads) and vectors.has_moved():
+            return "waits for a step: the weights have changed without one"
+        return self._service.failure or "runs"
 
     def state_dict(self) -> dict[str, Any]:
         """Return this worker's x, x̃, counters, buffers and outer optimiser's state, to be saved with its model's."""
@@ -472,9 +497,10 @@ class AsyncGossip:
             age = vectors.age()
             counts = {**self._counts, "owed": averaging.owed}
             peers = {"asked": {**averaging.asked}, "answered": {**averaging.answered}}
-        x = x.cpu()
-        x_tilde = x_tilde.cpu() if vectors.constants.momentum else x
-        rest: dict[str, Any] = {"model_norm": total_norm(vectors.list_values())}
+        length = self._count_trained_entries()
+        x = x[:length].to("cpu", copy=length < len(x))
+        x_tilde = x_tilde[:length].to("cpu", copy=length < len(x_tilde)) if vectors.constants.momentum else x
+        rest: dict[str, Any] = {"model_norm": total_norm(vectors.list_values()), "copies": sorted(self._copies.keys)}
         if vectors.outer is not None:
             rest |= {"outer": copy.deepcopy(vectors.outer.state_dict()), "ahead": ahead.cpu()}
             vectors.reset_outer(change, rest["outer"]["state"])
@@ -482,12 +508,19 @@ class AsyncGossip:
         rest["buffers"] = {name: buffer.detach().cpu().clone() for name, buffer in saved.items()}
         return {"version": VERSION, "x": x, "x_tilde": x_tilde, "age": age, "counts": counts, "peers": peers, **rest}
 
+    def _count_trained_entries(self) -> int:
+        """Return the length of x without the optimisers' copies of the weights, which their own states hold."""
+        copies = {*self._copies.locate()}
+        return start.count_entries([p for p in self._vectors.parameters if p not in copies])
+
     def load_state_dict(self, state: dict[str, Any]) -> None:
         """Load a `state` from `state_dict`, on each rank its own, before the first step. The model receives x."""
         vectors = self._vectors
         averaging = self._averaging
         self._steps.check()
-        check_state(state, len(vectors.x))
+        check_state(state, self._count_trained_entries())
+        self._copies.keys.update(state.get("copies", ()))
+        x, x_tilde = map(vectors.append_copies, (state["x"], state["x_tilde"]))
         counts = {**state["counts"]}
         averaging.hold()  # no averagings until the first step
         with self._changed:
@@ -497,10 +530,10 @@ class AsyncGossip:
             averaging.answered = Counter(state["peers"]["answered"])
             averaging.skip_draws(counts["steps"] // self._every)
         averaging.forget_unconfirmed()
-        vectors.reset_to(state["x"])
+        vectors.reset_to(x)
         vectors.replacements += 1
         if vectors.constants.momentum:
-            vectors.restore(state["x"], state["x_tilde"], vectors.m)
+            vectors.restore(x, x_tilde, vectors.m)
         if counts["timed"]:
             vectors.begin(counts["seconds"] / counts["timed"], state["age"])
         if vectors.outer is not None and "outer" in state:

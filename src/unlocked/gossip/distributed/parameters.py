@@ -23,7 +23,7 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
-from unlocked.gossip.distributed.edits import Change, Edits
+from unlocked.gossip.distributed.edits import Change, Edits, total_norm
 from unlocked.gossip.distributed.torch_internals import count_writes, list_registries
 from unlocked.gossip.distributed.vectors import Vectors, copy_x
 from unlocked.gossip.momentum import Constants, average_, descend_
@@ -115,9 +115,17 @@ def copy_all(targets: Sequence[Tensor], values: Sequence[Tensor], alike: bool) -
 class ParameterWatch:
     """Detects changes of the set of trained parameters in a model or its optimiser. A check takes microseconds."""
 
-    def __init__(self, model: nn.Module, optimizer: torch.optim.Optimizer, parameters: list[Tensor]) -> None:
+    def __init__(
+        self,
+        model: nn.Module,
+        optimizer: torch.optim.Optimizer,
+        parameters: list[Tensor],
+        list_copies: Callable[[], list[Tensor]],
+    ) -> None:
+        """`list_copies` returns the optimisers' copies of the weights, which are averaged like parameters."""
         self._model = model
-        self._optimizer = optimizer
+        self._list_copies = list_copies
+        self.optimizer = optimizer
         self.accept(parameters)
 
     def accept(self, parameters: list[Tensor]) -> None:
@@ -125,7 +133,7 @@ class ParameterWatch:
         self._averaged = parameters
         self._kinds = [(p.dtype, p.device) for p in parameters]
         self._parts = list_registries(self._model)
-        self._all = [*self._model.parameters(), *list_optimised(self._optimizer)]
+        self._all = [*self._model.parameters(), *list_optimised(self.optimizer)]
         self._seen = self._state()
         self.frozen = list_frozen(self._model, parameters)  # for other threads, as FSDP swaps them during a gradient
 
@@ -134,21 +142,29 @@ class ParameterWatch:
         state: list[Any] = [value for part in self._parts for value in part.values()]
         state += [p.requires_grad for p in self._all]
         state += [kind for p in self._averaged for kind in (p.dtype, p.get_device())]
-        return state + list_optimised(self._optimizer)
+        return state + list_optimised(self.optimizer) + self._list_copies()
+
+    def _has_changed(self) -> bool:
+        state = self._state()
+        return len(state) != len(self._seen) or not all(map(is_, state, self._seen, strict=True))
+
+    def has_new_parameters_for(self, optimizer: torch.optim.Optimizer) -> bool:
+        """Return whether the model has changed, and is one that this optimiser trains."""
+        return self._has_changed() and not {*self._model.parameters()}.isdisjoint(list_optimised(optimizer))
 
     def find_new_parameters(self) -> list[Tensor] | None:
         """Return the parameters to average if new ones are among them, otherwise None.
 
         Raises `SettingError` if known ones have changed their dtype or device.
         """
-        state = self._state()
-        if len(state) == len(self._seen) and all(map(is_, state, self._seen, strict=True)):
+        if not self._has_changed():
             return None
         if [(p.dtype, p.device) for p in self._averaged] != self._kinds:
             right = "must stay where AsyncGossip found them: move or convert a model before, not afterwards"
             raise SettingError("model", "its parameters", right)
         averaged = {*self._averaged}
-        if not averaged.issuperset(parameters := list_trained(self._model, self._optimizer, averaged)):
+        parameters = list_trained(self._model, self.optimizer, averaged) + self._list_copies()
+        if not averaged.issuperset(parameters):
             return parameters
         self.accept(self._averaged)
         return None
@@ -223,6 +239,11 @@ class ModelVectors(Vectors):
         return not all(
             torch.equal(old, new.to(old)) for old, new in zip(self._read_pieces, self.list_values(), strict=True)
         )
+
+    def measure_change(self, index: int) -> tuple[float, float]:
+        """Return a parameter's distance from the values that it last received, and their norm."""
+        old = self._read_pieces[index]
+        return total_norm([as_real(self.parameters[index]).to(old) - old]), total_norm([old])
 
     def set_outer_optimizer(self, outer: Callable[[list[Tensor]], torch.optim.Optimizer]) -> None:
         """Use an outer optimiser, created by `outer`, to turn changes of the model into changes of x."""
@@ -340,6 +361,13 @@ class ModelVectors(Vectors):
             torch.foreach.sub_(given, values)
             self._descend(x, x_tilde, read)
             torch.foreach.copy_(values, given)
+
+    def append_copies(self, vector: Tensor) -> Tensor:
+        """Complete a vector of the trained parameters with the optimisers' current copies of them, which come last."""
+        complete = torch.empty_like(self.x)
+        copy_all(self.pieces(complete), self.list_values(), self._is_uniform)
+        complete[: len(vector)] = vector
+        return complete
 
     def restore_deferred(self, ahead: Tensor) -> None:
         """Add the result of `preview` to the model's parameters. The next `step` adds it to x."""

@@ -5,45 +5,67 @@ Also refuses models and steps with which gossip would silently give wrong result
 
 import functools
 import gc
+from collections import Counter
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
-from torch.optim.optimizer import register_optimizer_step_pre_hook
+from torch.optim.optimizer import Optimizer, register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.edits import hook_loads
 from unlocked.gossip.distributed.parameters import ModelVectors, ParameterWatch, list_optimised
 from unlocked.gossip.distributed.torch_internals import calls_step_hooks, count_writes, get_stored_values
+from unlocked.gossip.distributed.unseen_updates import UnseenUpdates
+from unlocked.gossip.distributed.weight_copies import WeightCopies
 
 DDP_ADVICE = (
     "must be the module inside, and not be used by it: it averages all gradients, at every step, with all ranks"
 )
+MAX_OTHER_STEPS = 5  # of another optimiser between two steps, as of a GAN's critic; with more, it has taken over
+Role = tuple[type, int]  # an optimiser's class and the id of its first averaged parameter; the same if it is made anew
 _OPEN: set[Steps] = set()
+run_eagerly = functools.partial(torch.compiler.disable, reason="gossip's threads and locks cannot be compiled")
 
 
 @functools.cache
 def _hook_all_optimizers() -> None:
-    """Tell all open `Steps` of any optimiser's step. The hook stays, as other threads may be running torch's hooks."""
+    """Tell all open `Steps` of any optimiser's step. The hooks stay, as other threads may be running torch's hooks."""
 
-    def announce(optimizer: torch.optim.Optimizer, *_: object) -> None:
+    @run_eagerly
+    def announce(method: Callable[[Steps, Optimizer], None], optimizer: Optimizer) -> None:
         for steps in [*_OPEN]:
-            steps._before_any_step(optimizer)
+            method(steps, optimizer)
 
-    register_optimizer_step_pre_hook(announce)
+    register_optimizer_step_pre_hook(lambda optimizer, *_: announce(Steps._before_step, optimizer) if _OPEN else None)
+    register_optimizer_step_post_hook(lambda optimizer, *_: announce(Steps._after_step, optimizer) if _OPEN else None)
+
+
+class UsedGradient(NamedTuple):
+    """The gradient of the smallest parameter after a step that the training loop has made itself."""
+
+    optimizer: Optimizer
+    parameter: Tensor
+    gradient: Tensor
+    writes: int  # to the gradient
 
 
 class Steps:
-    """Hooks an optimiser: applies loads and edits of the model to x before each step, then calls `after`."""
+    """Applies loads and edits of the model to x before each step, and calls `after` after it.
+
+    A step ends with that of the given optimiser. If that makes none while others keep stepping, such as its
+    replacement or the one inside it, the last of those is its successor until it steps again.
+    """
 
     def __init__(
         self,
         model: nn.Module,
-        optimizer: torch.optim.Optimizer,
+        optimizer: Optimizer,
+        copies: WeightCopies,
         vectors: ModelVectors,
         averaging: Averaging,
         after: Callable[[], None],
@@ -54,46 +76,43 @@ class Steps:
 
         `within`: the process group in which DistributedDataParallel may average gradients, or None.
         """
-        self._optimizer = optimizer
-        self._vectors = vectors
-        self._after = after
-        self.watch = ParameterWatch(model, optimizer, vectors.parameters)
-        self._grow = grow
-        self._inside = False
-        self._step_count = 0  # steps that the optimiser's hooks have reported
-        # set by a direct call of `optimizer.step()`: the smallest parameter, its gradient, and the gradient's version
-        self._used_gradient: tuple[Tensor, Tensor, int] | None = None
-        self._loop_may_step = True  # the training loop may call `optimizer.step()` itself, as far as is known
-        self._hooks: list[Any] = []
-        if (hooked := unwrap_optimizer(optimizer)) is not None:
-            for hook in [*hooked._optimizer_step_post_hooks.values()]:  # of an earlier AsyncGossip that was not closed
-                if isinstance(older := getattr(hook, "__self__", None), Steps):
-                    older.close()
-            self._hooks = [
-                hooked.register_step_pre_hook(self._before_step),
-                hooked.register_step_post_hook(self._after_step),
-            ]
-        self._within = within
-        self._guarded = False
         self._model = model
-        self._hooked = hooked
+        self._optimizer = optimizer
+        self._hooked = unwrap_optimizer(optimizer)
+        self._copies = copies
+        self._vectors = vectors
         self._averaging = averaging
-        self._load_hooks: list[Any] = []
-        self._hook_loads()
+        self._after = after
+        self._within = within
+        self._grow = grow
+        self.watch = ParameterWatch(model, optimizer, vectors.parameters, copies.locate)
+        self._is_making = False  # whether `make` is under way
+        self._has_stepped = False  # whether the given optimiser has, during `make`
+        self._other_steps = Counter[Role]()  # since the last step
+        self._last_other: Role | None = None
+        self._successor: Role | None = None
+        self._used_gradient: UsedGradient | None = None
+        self._loop_may_step = True  # the training loop may call `optimizer.step()` itself, as far as is known
+        self._ddp_hooks: list[Any] | None = None  # None until the first step
+        self._hook_model()
+        for older in [*_OPEN]:  # of an AsyncGossip that was not closed, and would take this one's steps for its own
+            is_same = older._model is model or older._optimizer is optimizer
+            if is_same or older._parameter_ids <= self._parameter_ids:
+                older.close()
         _hook_all_optimizers()
         _OPEN.add(self)
 
-    def _hook_loads(self) -> None:
-        """Follow the loads of the parameters that are averaged now."""
+    def _hook_model(self) -> None:
+        """Follow the loads and the gradients of the parameters that are averaged now."""
         self._parameter_ids = {*map(id, self._vectors.parameters)}
-        for hook in self._load_hooks:
-            hook.remove()
+        self._updates = UnseenUpdates(self._vectors)
 
         def before_load(index: int) -> None:
+            self._updates.forget()
             if self._vectors.count_load(index):
                 self._averaging.pause()  # or the old weights would reach neighbours that have loaded the new ones
 
-        self._load_hooks = hook_loads(self._model, self._vectors.parameters, before_load)
+        self._model_hooks = hook_loads(self._model, self._vectors.parameters, before_load) + self._updates.hooks
 
     def accept_change(self, is_final: bool = False) -> None:
         """Apply to the vectors whatever was loaded or edited in the model since the last step."""
@@ -103,35 +122,41 @@ class Steps:
                 self._averaging.hold()
             self._vectors.accept(change)
 
-    def _before_any_step(self, optimizer: torch.optim.Optimizer) -> None:
-        """Let the step begin with the first of the model's optimisers."""
-        is_other = not (optimizer is self._hooked or self._inside or self._vectors.is_stepping)
-        if is_other and not self._parameter_ids.isdisjoint(map(id, list_optimised(optimizer))):
-            self.accept_change()
-            self._vectors.is_stepping = True
+    @run_eagerly(recursive=False)
+    def make(self, step_fn: Callable[[], Any] | None) -> Any:
+        """Make one step by calling `step_fn`, or `optimizer.step` if it is None, and return the result.
 
-    def make(self, make: Callable[[], Any] | None) -> Any:
-        """Make one step by calling `make`, or `optimizer.step` if it is None, and return the result.
-
-        Without `make`, do nothing if the training loop has just called `optimizer.step()` itself.
+        Without `step_fn`, do nothing if the training loop has just called `optimizer.step()` itself.
         """
-        if make is None and self._is_step_made():
+        if not self._begin_making(step_fn):
             return None
-        if not (make is None or callable(make)):
-            shown = make if isinstance(make, (int, float)) else type(make).__name__
+        try:
+            result = (step_fn or self._optimizer.step)()
+        finally:
+            self._is_making = False
+        self._end_making(step_fn, result)
+        return result
+
+    @run_eagerly
+    def _begin_making(self, step_fn: Callable[[], Any] | None) -> bool:
+        """Prepare for `make`. Return whether there is a step to make."""
+        if step_fn is None and self._is_step_made():
+            return False
+        if not (step_fn is None or callable(step_fn)):
+            shown = step_fn if isinstance(step_fn, (int, float)) else type(step_fn).__name__
             raise SettingError("step_fn", shown, "must be a function that makes the optimiser's step")
         self.begin()
-        before = self._step_count
-        self._inside = True
-        try:
-            result = (make or self._optimizer.step)()
-        finally:
-            self._inside = False
-        if make and self._hooks and self._step_count == before and result is not None and not self._vectors.has_moved():
+        self._has_stepped = False
+        self._is_making = self._updates.is_in_step = True
+        return True
+
+    @run_eagerly
+    def _end_making(self, step_fn: Callable[[], Any] | None, result: Any) -> None:
+        may_be_closure = step_fn and result is not None and self._hooked is not None and self in _OPEN
+        if may_be_closure and not (self._has_stepped or self._vectors.has_moved()):
             right = "made no step; a closure belongs in the optimiser's: step(lambda: optimizer.step(closure))"
-            raise SettingError("step_fn", getattr(make, "__name__", make), right)
-        self._after()
-        return result
+            raise SettingError("step_fn", getattr(step_fn, "__name__", step_fn), right)
+        self._end()
 
     def check(self) -> None:
         """Follow a change of the set of trained parameters. Raise `SettingError` if that is not possible."""
@@ -139,7 +164,8 @@ class Steps:
             self._grow(parameters)
             self.watch.accept(parameters)
             if self in _OPEN:
-                self._hook_loads()
+                remove_hooks(self._model_hooks)
+                self._hook_model()
 
     def begin(self) -> None:
         """Prepare for a step, and `check` the trained parameters.
@@ -149,26 +175,75 @@ class Steps:
         """
         self.check()
         self.accept_change()
-        if not self._guarded:
-            self._guarded = True
-            wrappers = [
-                wrapper
+        if self._ddp_hooks is None:
+            self._ddp_hooks = [
+                wrapper.register_forward_pre_hook(refuse_ddp)
                 for wrapper in find_ddp_wrappers(self._vectors.parameters)
                 if wrapper.process_group is not self._within
             ]
-            self._hooks += [wrapper.register_forward_pre_hook(refuse_ddp) for wrapper in wrappers]
 
-    def _before_step(self, *_: object) -> None:
-        if not self._inside:
+    def _end(self) -> None:
+        if self._optimizer is not self._hooked:
+            self._copies.search(self._optimizer)
+        self._copies.locate()
+        self._other_steps.clear()
+        self._updates.end_step()
+        self._after()
+
+    def _find_role(self, optimizer: Optimizer) -> Role | None:
+        """Return None for an optimiser that trains none of the averaged parameters."""
+        ids = filter(self._parameter_ids.__contains__, map(id, list_optimised(optimizer)))
+        return next(((type(optimizer), first) for first in ids), None)
+
+    def _before_step(self, optimizer: Optimizer) -> None:
+        if self._is_making or optimizer is self._vectors.outer:
+            return
+        if optimizer is self._hooked:
+            self._successor = None
+            self.watch.optimizer = self._optimizer
             self.begin()
+        elif self.watch.has_new_parameters_for(optimizer) or self._find_role(optimizer):
+            self._before_other_step(optimizer)
+        else:
+            return
+        self._updates.is_in_step = True
 
-    def _after_step(self, *_: object) -> None:
-        self._step_count += 1
-        if not self._inside:
-            used = [p for p in self._vectors.parameters if p.grad is not None]
-            smallest = min(used, key=Tensor.numel, default=None)
-            self._used_gradient = None if smallest is None else (smallest, smallest.grad, count_writes([smallest.grad]))
-            self._after()
+    def _before_other_step(self, optimizer: Optimizer) -> None:
+        """Let the step begin with the first of the model's optimisers, and choose a successor if it is time."""
+        self.check()
+        if (role := self._find_role(optimizer)) is None:
+            return
+        self._other_steps[role] += 1
+        if self._other_steps[role] > MAX_OTHER_STEPS and role != self._successor:
+            self._successor = self._last_other
+        if role == self._successor:
+            self.watch.optimizer = optimizer
+            self.begin()
+        elif not self._vectors.is_stepping:
+            self.accept_change()
+            self._vectors.is_stepping = True
+
+    def _after_step(self, optimizer: Optimizer) -> None:
+        is_given = optimizer is self._hooked
+        role = None if is_given else self._find_role(optimizer)
+        if not (is_given or role):
+            return
+        self._copies.search(optimizer)
+        if self._is_making:
+            self._has_stepped |= is_given
+            return
+        if is_given or {*list_optimised(optimizer)}.issuperset(list_optimised(self._optimizer)):
+            self._note_used_gradient(optimizer)
+        if is_given or role == self._successor:
+            self._end()
+        else:
+            self._last_other = role
+            self._updates.end_step()
+
+    def _note_used_gradient(self, optimizer: Optimizer) -> None:
+        used = [p for p in self._vectors.parameters if p.grad is not None]
+        p = min(used, key=Tensor.numel, default=None)
+        self._used_gradient = None if p is None else UsedGradient(optimizer, p, p.grad, count_writes([p.grad]))
 
     def _is_step_made(self) -> bool:
         """Return whether the training loop's own `optimizer.step()` has already used the current gradients.
@@ -182,16 +257,23 @@ class Steps:
             self._loop_may_step = self._loop_may_step and not all(map(is_finite, self._vectors.parameters))
             return self._loop_may_step
         self._loop_may_step = True
-        p, grad, version = used
-        same = p.grad is grad and count_writes([grad]) == version
-        return same or not any(map(has_gradient, self._vectors.parameters))
+        is_same = used.parameter.grad is used.gradient and count_writes([used.gradient]) == used.writes
+        if used.optimizer is self._hooked:
+            return is_same or not any(map(has_gradient, self._vectors.parameters))
+        if is_same:
+            right = "would use these gradients again, after another one: call gossip.step(optimizer.step) for either"
+            raise SettingError("optimizer", type(self._optimizer).__name__, right)
+        return False
 
     def close(self) -> None:
         """Remove all hooks."""
         _OPEN.discard(self)
-        for hook in self._hooks + self._load_hooks:
-            hook.remove()
-        self._hooks = []
+        remove_hooks(self._model_hooks + (self._ddp_hooks or []))
+
+
+def remove_hooks(hooks: list[Any]) -> None:
+    for hook in hooks:
+        hook.remove()
 
 
 def has_gradient(p: Tensor) -> bool:
@@ -206,7 +288,7 @@ def is_finite(p: Tensor) -> bool:
     return answer is None or bool(answer.full_tensor() if hasattr(answer, "full_tensor") else answer)
 
 
-def unwrap_optimizer(optimizer: Any) -> torch.optim.Optimizer | None:
+def unwrap_optimizer(optimizer: Any) -> Optimizer | None:
     """Return the optimiser that calls hooks at its steps: this one, or the one that it wraps (as with accelerate).
 
     Returns None if there is none.
