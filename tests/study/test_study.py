@@ -1,9 +1,11 @@
 """Tests studies: their files, the fairness of their tuning, their tables, and whole calls from an empty folder."""
 
 import contextlib
+import itertools
 import json
 import math
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -20,12 +22,15 @@ from PIL import Image
 import flow
 from fakes import fake_record, wandb_here
 from scales import read_plan
+from unlocked import registry
 from unlocked.errors import SettingError
+from unlocked.gossip import rules
 from unlocked.items.frames import Frames
 from unlocked.planning.selection import select_cells
 from unlocked.report.sources import Sources
 from unlocked.report.study import Results
-from unlocked.report.study_pages import write_captions, write_results
+from unlocked.report.study_figures import draw_curves
+from unlocked.report.study_pages import write_results, write_texts
 from unlocked.store import record
 from unlocked.tracking.study import upload_report, write_report
 from unlocked.training import runner
@@ -69,6 +74,10 @@ def compile_page(folder):
         return None
     subprocess.run(["pdflatex", "-halt-on-error", "page"], cwd=folder, check=True, capture_output=True)
     return subprocess.check_output(["pdftotext", "-layout", "page.pdf", "-"], cwd=folder, text=True)
+
+
+def read_settings(results):
+    return str(write_texts(results)[1])
 
 
 def invent_results(study, measure):
@@ -155,12 +164,30 @@ def test_a_given_setting_outlasts_the_one_from_which_it_is_derived(entry):
     assert {(run.space, run.averaged) for run in study.runs.values()} == {("activity", True)}
 
 
-def test_the_caption_has_the_settings_of_the_runs():
+def test_the_table_of_settings_has_those_of_the_runs():
     """Without `space`, which `like` has and backpropagation lacks."""
     file = {"like": "forward_gradient_table_3 published=88.9", "methods": {"a": {"guess": "global"}}}
-    caption = write_captions(invent_results(set_up(file).plan.study, lambda _: 0.5))["table"]
-    assert "target = global" in caption
-    assert "space" not in caption
+    settings = read_settings(invent_results(set_up(file).plan.study, lambda _: 0.5))
+    assert "target = global" in settings
+    assert "space" not in settings
+
+
+def test_the_fullest_caption_has_120_words_and_no_raw_key():
+    settings = {"data.train_limit": 999, "data.size": 4, "model.width": 0.5, "clock.bandwidth": 1e5, "wait": True}
+    file = GOSSIP | {"settings": settings, "vary": {"workers": [*range(4, 14)]}, "tune": {"optim.clip": [1, 2]}}
+    file |= {"measures": ["time_to_target"], "target": {"worker_test_accuracy_mean": 55}}
+    study = set_up(file).plan.study
+    frames = invent_frames(study, lambda run: 0.5 + run.seed / 10)
+    runs = frames.runs.assign(
+        data_checksum="a", data_copies="", **{"data.name": "cifar10", "clock.gradient_seconds": 1}
+    )
+    runs.loc[study.arms[0].candidates[0].runs[0], ["data_checksum", "data_copies"]] = "b", "JPEG copies"
+    captions, _ = write_texts(Results(study, Frames(runs, frames.history.assign(metric="worker_test_accuracy_mean"))))
+    assert ">" in captions["table"]
+    assert "0.1 MB/s" in captions["table"]
+    for caption in captions.values():
+        assert len(caption.split()) <= 120
+        assert not re.search(r"[a-z][._][a-z]|=", caption)
 
 
 def test_runs_on_another_copy_of_the_data_are_neither_averaged_nor_paired():
@@ -172,7 +199,7 @@ def test_runs_on_another_copy_of_the_data_are_neither_averaged_nor_paired():
     results = Results(study, Frames(runs, frames.history))
     assert results.numbers[["test_accuracy", "seeds", "pairs"]].round(6).to_numpy().tolist() == [[65, 2, 0], [60, 3, 2]]
     assert results.numbers["difference"][1] == 0
-    assert odd in write_captions(results)["table"]
+    assert odd in read_settings(results)
 
 
 @pytest.mark.parametrize("name", ["table.tex", "table.csv", "tuning.png"])
@@ -262,6 +289,42 @@ def test_the_validation_set_chooses_and_seeds_are_paired():
     assert (ours["difference_low"], ours["difference_high"]) == pytest.approx(100 * np.array(interval))
 
 
+@pytest.mark.parametrize(
+    ("measures", "curves", "best"),
+    [
+        (["bytes_to_target"], [(91, 92, 93), (0, 0, 99), (0, 0, 89)], 0),  # not the most accurate
+        (["bytes_to_target"], [(0, 0, 89), (0, 0, 90), (0, 0, 88)], 1),  # a miss ranks lower, however cheap
+        (["bytes_to_target"], [(0, 0, 70), (0, 0, 80), (0, 85, 60)], 2),  # of misses, the nearest
+        (["bytes_to_target"], [(95, 95, math.nan), (0, 0, 10), (0, 0, 5)], 1),  # diverged is out
+        (["epochs_to_target"], [(0, 91, 91), (0, 91, 95), (0, 0, 99)], 1),  # of equally quick ones, the better
+        (["test_accuracy", "bytes_to_target"], [(91, 92, 93), (0, 0, 99), (0, 0, 89)], 1),
+        (["test_loss", "bytes_to_target"], [(91, 92, 93), (0, 0, 99), (0, 0, 89)], 2),
+    ],
+)
+def test_the_tuning_serves_the_first_measure(measures, curves, best):
+    """A larger rate sends more bytes, and has a smaller loss. The test set prefers the last rate."""
+    rates = [0.01, 0.1, 1.0]
+    study = set_up(GOSSIP | {"measures": measures, "target": {"test_accuracy": 90}}).plan.study
+    runs, rows = {}, []
+    for name, run in study.runs.items():
+        curve = curves[rates.index(run.optim.lr)] if run.data.validation else [99 * run.optim.lr] * 3
+        traffic = [[step, step, round(100 * step * run.optim.lr)] for step in (1, 2, 3)]
+        runs[name] = {"test_accuracy": curve[-1] / 100, "test_loss": 1 / run.optim.lr, "counts.traffic": traffic}
+        rows += [(name, step, step, value / 100) for step, value in enumerate(curve, 1)]
+    runs = pd.DataFrame(runs.values(), runs).assign(diverged=lambda runs: runs["test_accuracy"].isna())
+    history = pd.DataFrame(rows, columns=["run", "step", "epoch", "value"])
+    results = Results(study, Frames(runs, history.assign(metric="test_accuracy", index=-1, virtual_time=1.0)))
+    assert results.numbers["optim.lr"].tolist() == [rates[best]] * 2
+
+
+def test_a_measure_of_the_machine_does_not_tune():
+    file = {"like": "forward_gradient_table_3 published=88.9", "methods": {"a": {}}, "tune": {"optim.lr": [0.1, 1]}}
+    study = set_up(file | {"measures": ["step_seconds"]}).plan.study
+    frames = invent_frames(study, lambda run: run.optim.lr)
+    frames = frames.assign(gradient_seconds=frames.runs["test_accuracy"])
+    assert Results(study, frames).numbers["optim.lr"].tolist() == [1]
+
+
 def test_a_method_tunes_its_own_settings_and_its_trials_are_counted():
     methods = {"theirs": {"method": "baseline"}, "ours": {"tune": {"strength": [0.25, 0.5, 1], "optim.lr": [0.3, 3]}}}
 
@@ -344,7 +407,7 @@ def test_the_rates_are_those_that_applied(trained):
     results = trained()
     assert results.numbers["last_rate"].tolist() == pytest.approx([0.1 * 4 * 8 / 256 / 100] * 2)
     assert results.frames.runs["learning_rate"].dropna().tolist() == pytest.approx([0.000125] * 3)
-    assert "0.000125" in write_captions(results)["table"]
+    assert "0.000125" in read_settings(results)
 
 
 def test_every_recorded_metric_is_a_measure_and_can_be_drawn(trained):
@@ -355,6 +418,55 @@ def test_every_recorded_metric_is_a_measure_and_can_be_drawn(trained):
     write_results(results, Path("mine"))
     assert pd.read_csv("mine/curves.csv")[["time", "bytes", "gradients"]].count().tolist() == [16] * 3
     compile_page("mine")
+
+
+@pytest.fixture(scope="module")
+def on_a_slow_link(tmp_path_factory):
+    """The example's rule and two others on a ring of 4, where a gradient takes 0.01 s and the weights 0.3588 s."""
+    settings = {"workers": 4, "optim.epochs": 2, "evaluation.points": 2, "clock.bandwidth": 1e5, "clock.latency": 0}
+    settings |= {"clock.law": "constant", "clock.gradient_seconds": 0.01}
+    methods = {"ours": {"method": "share", "wait": True}, "all-reduce": {"method": "allreduce"}, "hurried": {}}
+    file = GOSSIP | {
+        "methods": methods,
+        "tune": {},
+        "settings": settings,
+        "seeds": [0],
+        "target": {"test_accuracy": 50},
+    }
+    file |= {
+        "measures": ["time_to_target", "bytes_to_target", "gradients_to_target"],
+        "curves": {"test_accuracy": "time"},
+    }
+    with contextlib.chdir(tmp_path_factory.mktemp("slow")):
+        runpy.run_path(flow.ROOT / "examples" / "my_share.py")
+        setup = set_up(file, wandb="disabled")
+        runner.train([*setup.plan.runs.values()], setup.results)
+        results = Results(setup.plan.study, Sources(setup.plan, setup.results, setup.figures).frames)
+    del rules.RULES["share"], registry.ORIGINS["gossip rule", "share"]
+    return results
+
+
+def test_the_seconds_of_a_cell_follow_from_its_bytes(on_a_slow_link):
+    ours, allreduce, hurried = on_a_slow_link.numbers.to_dict("records")
+    # A message has a seed and 897 weights. Each of the 4 links is busy from the first gradient to the last.
+    message = 8 + 4 * 897
+    rounds = ours["bytes_to_target"] * 1e6 / (4 * message)
+    assert rounds == pytest.approx(round(rounds))
+    assert ours["time_to_target"] == pytest.approx(0.01 + rounds * message / 1e5 + 0.01)
+    steps = allreduce["gradients_to_target"] / 4
+    assert allreduce["time_to_target"] == pytest.approx(0.01 * steps + allreduce["bytes_to_target"] * 1e6 / 4 / 1e5)
+    assert hurried["time_to_target"] == pytest.approx(0.01 * hurried["gradients_to_target"] / 4, abs=0.01)
+
+
+def test_a_rate_that_the_link_does_not_allow_is_in_the_table(on_a_slow_link, trained):
+    assert on_a_slow_link.numbers["reached_rate"][2] == pytest.approx(2 / 89)  # two rounds of 0.3588 s in 0.89 s
+    assert [row[-1] for row in on_a_slow_link.tabulate()["blocks"][""]][1:] == ["–", "0.022 of 1"]
+    assert len(trained().tabulate()["header"]) == 3
+
+
+def test_a_slow_method_leaves_room_for_the_others(on_a_slow_link, trained):
+    scales = [draw_curves(results).canvas.axes[0].get_xscale() for results in (on_a_slow_link, trained())]
+    assert scales == ["log", "linear"]
 
 
 def test_ten_columns_keep_their_size():
@@ -397,7 +509,8 @@ def test_odd_names_and_lost_runs_are_shown_as_they_are():
     assert [name.lstrip("'") for name in pd.read_csv("out/table.csv")["method"][:3]] == ODD_NAMES
     assert '"=' not in Path("out/table.csv").read_text()
     rows = [line for line in Path("out/table.md").read_text().splitlines() if line.startswith("|")]
-    assert {len(re.findall(r"(?<!\\)\|", row)) for row in rows} == {4}
+    bars = (len(re.findall(r"(?<!\\)\|", row)) for row in rows)
+    assert [count for count, _ in itertools.groupby(bars)] == [4, 3]  # the results, then the settings
     assert not re.search(r"<b>|\]\(", "".join(rows))
     if page := compile_page("out"):
         assert page.count("[a](b)") >= 4  # in the table and both legends
@@ -498,7 +611,7 @@ def test_a_paused_study_goes_on():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", ["guess_study", "gossip_study"])
+@pytest.mark.parametrize("name", ["guess_study", "gossip_study", "slow_link_study"])
 def test_the_examples_of_the_manual(name):
     shutil.copytree(flow.ROOT / "examples", ".", dirs_exist_ok=True)
     _, example = Path(f"{name}.yaml").read_text().split("\n", 1)

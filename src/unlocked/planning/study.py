@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import fmean
-from typing import Any
+from typing import Any, NamedTuple
 
 from unlocked.errors import SettingError, choose
 from unlocked.items.cell import TableCell
@@ -20,7 +20,7 @@ from unlocked.planning.differences import list_differences
 from unlocked.planning.item import Planned
 from unlocked.planning.schema import as_list, expand_grid
 from unlocked.planning.selection import Selected, select_cells
-from unlocked.planning.study_measures import check_measures
+from unlocked.planning.study_measures import RESOURCES, check_measures
 from unlocked.planning.words import parse_words
 from unlocked.planning.yaml_reader import read_yaml
 from unlocked.settings import EXPONENT_NUMBER, Settings, build, flatten, list_dotted_names, prefixing_errors, setting
@@ -44,7 +44,9 @@ class StudyFile(Settings):
     settings: dict[str, Any] = setting(None, "settings that all methods change", empty=dict)
     vary: dict[str, Any] = setting(None, "one setting, with a value for each column of the table", empty=dict)
     tune: dict[str, Any] = setting(None, "settings with the values that every method tries", empty=dict)
-    measures: tuple[str, ...] = setting(("test_accuracy",), "what the table shows", nonempty=True)
+    measures: tuple[str, ...] = setting(
+        ("test_accuracy",), "what the table shows; the first is tuned for", nonempty=True
+    )
     target: dict[str, Any] = setting(None, "the metric and value of the measures that end in _to_target", empty=dict)
     curves: dict[str, Any] = setting(None, "metrics, each with what it is drawn against", empty=dict)
     published: bool = setting(False, "whether the table shows published accuracies beside its rows")
@@ -74,6 +76,11 @@ class StudyFile(Settings):
     def is_tuned(self) -> bool:
         return bool(self.tune) or any(map(self.get_own_grid, self.methods))
 
+    @property
+    def tuned_measure(self) -> str:
+        """What the tuning serves: the first measure, but none of this machine, which would choose by chance."""
+        return next((name for name in self.measures if name not in RESOURCES), "test_accuracy")
+
     def get_changes(self, method: str) -> dict[str, Any]:
         return _split_method(self.methods[method])[0]
 
@@ -102,6 +109,14 @@ def _split_method(entries: Mapping[str, Any] | None) -> tuple[dict[str, Any], di
     return {key: value for key, value in flat.items() if not key.startswith(OWN_GRID)}, grid
 
 
+class Score(NamedTuple):
+    """How good trials are, as means in the order in which they decide. Larger is better; NaN if one has diverged."""
+
+    reached: float = math.nan  # 0 for a trial that has missed the target, else 1
+    merit: float = math.nan  # the tuned measure, negated if less is better; 0 after a miss
+    progress: float = math.nan  # the best value of the target's metric, likewise; without a target, the accuracy
+
+
 @dataclass(frozen=True)
 class Candidate:
     """A point of the tuning grid, for one method in one column."""
@@ -110,9 +125,9 @@ class Candidate:
     trials: tuple[str, ...]  # runs that measure it on the validation set
     runs: tuple[str, ...]  # runs that count if it is chosen, one for each seed
 
-    def score(self, accuracies: Mapping[str, float]) -> float:
-        """Return the mean accuracy of the trials; NaN if one has diverged or is missing."""
-        return fmean(accuracies.get(name, math.nan) for name in self.trials)
+    def score(self, scores: Mapping[str, Score]) -> Score:
+        """Return the mean score of the trials; NaN if one has diverged or is missing."""
+        return Score(*map(fmean, zip(*(scores.get(name, Score()) for name in self.trials), strict=True)))
 
 
 @dataclass(frozen=True)
@@ -124,20 +139,20 @@ class Arm:
     candidates: tuple[Candidate, ...]
     published: TableCell | None = None
 
-    def is_tuned(self, accuracies: Mapping[str, float]) -> bool:
-        return all(name in accuracies for candidate in self.candidates for name in candidate.trials)
+    def is_tuned(self, scores: Mapping[str, Score]) -> bool:
+        return all(name in scores for candidate in self.candidates for name in candidate.trials)
 
-    def choose(self, accuracies: Mapping[str, float]) -> Candidate | None:
+    def choose(self, scores: Mapping[str, Score]) -> Candidate | None:
         """Return the first of the best candidates; None while trials are missing, or if all have diverged.
 
-        `accuracies` are those of the finished runs by id, with NaN for a run that diverged.
+        `scores` are those of the finished runs, by id.
         """
         if not self.candidates[0].trials:
             return self.candidates[0]
-        stable = [candidate for candidate in self.candidates if not math.isnan(candidate.score(accuracies))]
-        if not (stable and self.is_tuned(accuracies)):
+        stable = [candidate for candidate in self.candidates if not math.isnan(candidate.score(scores).reached)]
+        if not (stable and self.is_tuned(scores)):
             return None
-        return max(stable, key=lambda candidate: candidate.score(accuracies))
+        return max(stable, key=lambda candidate: candidate.score(scores))
 
 
 @dataclass(frozen=True)

@@ -1,5 +1,6 @@
 """What the finished runs of a study say: its numbers, and the texts of its table."""
 
+import functools
 import math
 from collections.abc import Mapping
 from typing import Any
@@ -12,12 +13,21 @@ from unlocked.analysis.inference import Effect, summarise
 from unlocked.items.copies import find_other_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE
-from unlocked.planning.study import Arm, Study
+from unlocked.planning.study import Arm, Candidate, Study
 from unlocked.planning.study_measures import TO_TARGET, is_percentage
-from unlocked.report.study_values import add_costs, format_like, format_value, get_title, list_rates, measure_runs
+from unlocked.report.study_tuning import score_runs
+from unlocked.report.study_values import (
+    ACCURACY,
+    add_costs,
+    format_like,
+    format_value,
+    get_title,
+    list_rates,
+    measure_runs,
+)
 
-ACCURACY = "test_accuracy"
 NOT_RECORDED = "not recorded"
+RATE_TOLERANCE = 0.05  # a table shows the rates of gossip if one has missed its setting by more than this share
 
 
 class Results:
@@ -28,7 +38,7 @@ class Results:
         self.frames = add_costs(frames)
         measures = dict.fromkeys([ACCURACY, *study.file.measures])
         self._values = {measure: measure_runs(self.frames, measure, study.file.target) for measure in measures}
-        self.accuracies = self._values[ACCURACY]["value"].to_dict()  # NaN if diverged
+        self.scores = score_runs(study.file, self.frames)  # of all finished runs
         columns = pd.Series({name: str(arm.column) for arm in study.arms for name in self._list_chosen(arm)}, dtype=str)
         self.other_copies = find_other_copies(frames.runs[frames.runs.index.isin(columns.index)], columns, ())
         self._compared = {
@@ -37,7 +47,7 @@ class Results:
         self.numbers = pd.DataFrame(map(self._summarise, study.arms))
 
     def _list_chosen(self, arm: Arm) -> tuple[str, ...]:
-        chosen = arm.choose(self.accuracies)
+        chosen = arm.choose(self.scores)
         return chosen.runs if chosen else ()
 
     def list_runs(self, arm: Arm) -> list[str]:
@@ -47,7 +57,7 @@ class Results:
     def list_missing(self) -> list[str]:
         """Return the trials and the chosen runs that have no record."""
         wanted = [*self.study.trials, *(name for arm in self.study.arms for name in self._list_chosen(arm))]
-        return [name for name in dict.fromkeys(wanted) if name not in self.accuracies]
+        return [name for name in dict.fromkeys(wanted) if name not in self.scores]
 
     @property
     def curves(self) -> Mapping[str, list[str]]:
@@ -62,9 +72,34 @@ class Results:
     def label_rows(self, arm: Arm) -> dict[str, Any]:
         return {"method": arm.method, **({self.study.varied: arm.column} if self.study.varied else {})}
 
+    def measure_trials(self, candidate: Candidate) -> dict[str, Any]:
+        """Return the means of finished trials. The tuned measure has none if one of them has missed the target."""
+        accuracy, tuned = (
+            self._values[name].loc[[*candidate.trials]] for name in (ACCURACY, self.study.file.tuned_measure)
+        )
+        means = {"validation_accuracy": accuracy["value"].mean(skipna=False), "missed": int(tuned["missed"].sum())}
+        return means | {"tuned_measure": tuned["value"].mask(tuned["missed"]).mean(skipna=False)}
+
+    def _measure_rate(self, arm: Arm) -> dict[str, float]:
+        """Return the averagings per worker and gradient that were asked for and made; nothing without gossip."""
+        runs = self.frames.runs.reindex(
+            self.list_runs(arm), columns=["rate", "counts.communications", "counts.gradients"]
+        )
+        rate, communications, gradients = runs.astype(float).dropna().mean()
+        return {} if math.isnan(rate) else {"asked_rate": rate, "reached_rate": 2 * communications / gradients}
+
+    @functools.cached_property
+    def misses_rates(self) -> bool:
+        """Whether a method made fewer averagings than were asked for. Poisson clocks do so only by chance."""
+        arms = (
+            arm for arm in self.study.arms if self.study.runs[arm.candidates[0].runs[0]].get("pairing") != "poisson"
+        )
+        rates = filter(None, map(self._measure_rate, arms))
+        return any(rate["reached_rate"] < (1 - RATE_TOLERANCE) * rate["asked_rate"] for rate in rates)
+
     def _measure(self, arm: Arm, measure: str) -> pd.DataFrame:
         """Return the result of `measure_runs` for the finished runs that count, by seed."""
-        names = [name for name in self.list_runs(arm) if name in self.accuracies]
+        names = [name for name in self.list_runs(arm) if name in self.scores]
         return self._values[measure].loc[names].set_axis([self.study.runs[name].seed for name in names])
 
     def _compare(self, arm: Arm, measure: str) -> dict[str, Any]:
@@ -94,8 +129,9 @@ class Results:
             found = self._compared[arm.method, arm.column, measure]
             row |= {measure if key == "mean" else prefix + key: value for key, value in found.items()}
         row["diverged"] = len({*self.frames.diverged}.intersection(self.list_runs(arm)))
+        row |= self._measure_rate(arm)
         row["trials"] = sum(len(candidate.trials) for candidate in arm.candidates)
-        chosen = arm.choose(self.accuracies)
+        chosen = arm.choose(self.scores)
         for key in file.get_grid(arm.method):
             row[key] = chosen and chosen.values[key]
             row[f"{key} at edge"] = bool(chosen and file.is_at_edge(arm.method, key, row[key]))
@@ -118,7 +154,7 @@ class Results:
         elif len(self._measure(arm, measure)) > diverged:
             return NOT_RECORDED
         else:
-            is_lost = not arm.choose(self.accuracies) and arm.is_tuned(self.accuracies)
+            is_lost = not arm.choose(self.scores) and arm.is_tuned(self.scores)
             return "diverged" if diverged or is_lost else "unfinished"
         lost = f", {diverged} diverged" if diverged else ""
         return text + (f" ({seeds} of {planned} seeds{lost})" if seeds < planned else "")
@@ -133,7 +169,7 @@ class Results:
         planned = len(self.study.file.seeds)
         return text + (f" ({pairs} of {planned} pairs)" if pairs < planned else "")
 
-    def _name_measure(self, measure: str) -> str:
+    def name_measure(self, measure: str) -> str:
         if not measure.endswith(TO_TARGET):
             return get_title(measure)
         ((metric, threshold),) = self.study.file.target.items()
@@ -144,13 +180,18 @@ class Results:
         """Return the texts of a method in one column, by what they show."""
         file = self.study.file
         first, *others = file.measures
-        cells = {self._name_measure(first): self._format_mean(arm, first)}
+        cells = {self.name_measure(first): self._format_mean(arm, first)}
         if len(file.methods) > 1:
             cells[f"difference to {file.baseline}"] = self._format_difference(arm, first)
         if file.published:
             cells["published accuracy (%)"] = arm.published.printed if arm.published else NONE
-        cells |= {self._name_measure(measure): self._format_mean(arm, measure) for measure in others}
-        chosen = arm.choose(self.accuracies)
+        cells |= {self.name_measure(measure): self._format_mean(arm, measure) for measure in others}
+        if self.misses_rates:
+            rate = self._measure_rate(arm)
+            cells["averagings made per gradient"] = (
+                "{reached_rate:.2g} of {asked_rate:g}".format(**rate) if rate else NONE
+            )
+        chosen = arm.choose(self.scores)
         for key in file.tuned_settings:
             cells[get_title(key)] = NONE
             if chosen and key in chosen.values:

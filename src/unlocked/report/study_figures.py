@@ -1,6 +1,7 @@
 """Draws the curves and the tuning of a study."""
 
 import math
+import textwrap
 from collections.abc import Sequence
 from typing import Any
 
@@ -11,12 +12,13 @@ from matplotlib.lines import Line2D
 from unlocked import registry
 from unlocked.items import output, style
 from unlocked.planning.study import Study
-from unlocked.planning.study_measures import is_rising
+from unlocked.planning.study_measures import TO_TARGET, is_rising
 from unlocked.report.study import Results
 from unlocked.report.study_values import format_value, get_title
 
 COLOURS = (style.BLACK, style.BLUE, style.RED, style.GREEN, style.ORANGE, style.PURPLE, style.SKY)
 DASHES = ("-", "--", "-.", ":")
+MOST_SPREAD = 4  # if one curve is more than so many times as long as another, the axis of costs is logarithmic
 
 
 def _get_look(study: Study, method: str) -> dict[str, Any]:
@@ -60,6 +62,7 @@ def draw_curves(results: Results) -> output.Figure:
     curves = [(metric, cost) for metric, costs in results.curves.items() for cost in costs]
     figure, axes = _add_panels(results, curves)
     drawn = []
+    ends: dict[Any, list[float]] = {ax: [] for ax in axes.values()}
     for arm in study.arms:
         frames = results.frames.where(results.frames.runs.index.isin(results.list_runs(arm))).completed
         for metric, cost in curves:
@@ -70,8 +73,11 @@ def draw_curves(results: Results) -> output.Figure:
             ax.set(xlabel=get_title(cost), ylabel=get_title(metric))
             if not is_rising(metric) and len(curve):
                 ax.set_yscale("log")
+            ends[ax] += [end] if (end := curve[cost].max()) > 0 else []
             drawn.append(curve.assign(**results.label_rows(arm)))
     for ((metric, _), _), ax in axes.items():
+        if ends[ax] and max(ends[ax]) > MOST_SPREAD * min(ends[ax]):
+            ax.set_xscale("log", nonpositive="mask")
         if metric in study.file.target:
             ax.axhline(study.file.target[metric], color="0.6", linewidth=0.5, zorder=0)
     style.label_log_axes(figure)
@@ -82,27 +88,35 @@ def draw_tuning(results: Results) -> output.Figure:
     file = results.study.file
     methods = list(file.methods)
     figure, axes = _add_panels(results, file.tuned_settings)
+    title = textwrap.fill(results.name_measure(file.tuned_measure).replace("test ", "validation "), 24)
     drawn = []
     for arm in (arm for arm in results.study.arms if file.get_grid(arm.method)):
         look = _get_look(results.study, arm.method)
-        chosen = arm.choose(results.accuracies)
-        finished = [one for one in arm.candidates if all(name in results.accuracies for name in one.trials)]
+        chosen = arm.choose(results.scores)
+        finished = [one for one in arm.candidates if all(name in results.scores for name in one.trials)]
+        means = [*map(results.measure_trials, finished)]
         for key in file.get_grid(arm.method):
             ax = axes[key, arm.column]
             values = [*{value: None for method in methods for value in file.get_grid(method).get(key, ())}]
             values = sorted(values) if all(type(value) in (int, float) for value in values) else values
             places = [values.index(candidate.values[key]) for candidate in finished]
-            scores = pd.Series([candidate.score(results.accuracies) for candidate in finished], places, dtype=float)
-            best = scores.groupby(level=0).max()
+            measured = pd.Series([mean["tuned_measure"] for mean in means], places, dtype=float)
+            best = measured.groupby(level=0).agg("max" if is_rising(file.tuned_measure) else "min")
             ax.plot(best.index, best, marker="o", markersize=2.5, **look)
             lost = best.index[best.isna()] + 0.08 * (methods.index(arm.method) - (len(methods) - 1) / 2)
-            on_axis = {"transform": ax.get_xaxis_transform(), "clip_on": False, "in_layout": False}
-            ax.plot(lost, [0] * len(lost), "x", color=look["color"], **on_axis)
+            edge = 0 if is_rising(file.tuned_measure) else 1  # where the worst values are
+            on_edge = {"transform": ax.get_xaxis_transform(), "clip_on": False, "in_layout": False}
+            ax.plot(lost, [edge] * len(lost), "x", color=look["color"], **on_edge)
             if chosen:
-                ax.plot(values.index(chosen.values[key]), best.max(), "*", color=look["color"], markersize=8)
+                place = values.index(chosen.values[key])
+                ax.plot(place, best[place], "*", color=look["color"], markersize=8)
             ax.set_xticks(range(len(values)), [*map(format_value, values)], parse_math=False)
-            ax.set(xlabel=get_title(key), ylabel="validation accuracy (%)", xlim=(-0.3, len(values) - 0.7))
-        for candidate in finished:
-            score = {"validation_accuracy": candidate.score(results.accuracies), "chosen": candidate is chosen}
-            drawn.append(results.label_rows(arm) | dict(candidate.values) | score)
-    return output.Figure(figure, pd.DataFrame(drawn, columns=None if drawn else ["method", "validation_accuracy"]))
+            ax.set(xlabel=get_title(key), ylabel=title, xlim=(-0.3, len(values) - 0.7))
+        for candidate, mean in zip(finished, means, strict=True):
+            drawn.append(results.label_rows(arm) | dict(candidate.values) | mean | {"chosen": candidate is chosen})
+    numbers = pd.DataFrame(drawn, columns=None if drawn else ["method", "validation_accuracy", "tuned_measure"])
+    if file.tuned_measure.endswith(TO_TARGET) and numbers["tuned_measure"].min() > 0:
+        for ax in axes.values():
+            ax.set_yscale("log")
+        style.label_log_axes(figure)
+    return output.Figure(figure, numbers.rename(columns={"tuned_measure": f"validation {file.tuned_measure}"}))

@@ -3,7 +3,8 @@
 import csv
 import html
 import re
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,23 +18,32 @@ from unlocked.items import latex, output
 from unlocked.items.context import note_of_copies
 from unlocked.items.copies import note_copies
 from unlocked.items.networks import describe_network
+from unlocked.options import parse_options
 from unlocked.papers import PAPERS
+from unlocked.papers.run import Run
 from unlocked.planning import study_files
 from unlocked.planning.captions import describe_data
 from unlocked.report.study import Results
 from unlocked.report.study_figures import draw_curves, draw_tuning
-from unlocked.report.study_values import format_value, get_title
+from unlocked.report.study_values import TITLES, format_value, get_title
+from unlocked.settings import flatten
 
-# settings that a caption has in words
-TOLD = ("data.name", "data.augmentation", "model.name", "model.width", "optim.epochs", "optim.batch_size")
+GROUPS = {  # of settings, by the first part of their names: the row of the table of settings that has the shared ones
+    "data": "data",
+    "model": "network",
+    "optim": "optimiser",
+    "clock": "clock",
+    "evaluation": "evaluation",
+    "measure": "evaluation",
+}
 
 
-def format_settings(settings: Mapping[str, Any]) -> str:
-    """Return e.g. `workers = 16, optim.lr = 0.1 / 0.3`. What a user has registered is named by its label."""
-    lists = {key: value if isinstance(value, list) else [value] for key, value in settings.items()}
+def format_settings(settings: Mapping[str, list[Any]], group: str = "") -> str:
+    """Return e.g. `workers = 16, learning rate = 0.1 / 0.3`. What a user has registered is named by its label."""
     return ", ".join(
-        f"{key} = {' / '.join(registry.find_look(key, value)[0] or format_value(value) for value in values)}"
-        for key, values in lists.items()
+        f"{TITLES.get(key) or get_title(key.removeprefix(f'{group}.'))} = "
+        + " / ".join(registry.find_look(key, value)[0] or format_value(value) for value in values)
+        for key, values in settings.items()
     )
 
 
@@ -53,43 +63,54 @@ TEMPLATES.filters.update(digits=lambda number: f"{float(f'{number:.3g}'):g}")
 TEMPLATES.filters.update({"title_of": get_title, "and": lambda words: join_words([*words] or [""])})
 
 
-def write_captions(results: Results) -> dict[str, str]:
-    """Return the captions of the table and the figures by their names."""
+def _sort_settings(runs: Sequence[tuple[str, Run]]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the values of the settings that methods agree on, by group, and those of the others, by method."""
+    values: dict[str, dict[str, list[Any]]] = defaultdict(lambda: defaultdict(list))
+    for method, run in runs:
+        settings = flatten(run.identity() | {"options": parse_options(run.get("options", ()))})
+        for key, value in settings.items():
+            if key not in ("paper", "scale", "seed", "study") and value not in (None, *values[key][method]):
+                values[key][method].append(value)
+    shared: dict[str, Any] = defaultdict(dict)
+    own: dict[str, Any] = {method: {} for method, _ in runs}
+    for key, by_method in values.items():
+        first, *others = by_method.values()
+        if first and (others or len(own) == 1) and all(other == first for other in others):
+            shared[GROUPS.get(key.partition(".")[0], "method")][key] = first
+        else:
+            for method in filter(by_method.get, by_method):
+                own[method][key] = by_method[method]
+    return shared, own
+
+
+def write_texts(results: Results) -> tuple[dict[str, str], list[list[str]]]:
+    """Return the captions by the names of the table and the figures, and the rows of the table of settings."""
     study = results.study
-    file = study.file
-    runs = [study.runs[(arm.choose(results.accuracies) or arm.candidates[0]).runs[0]] for arm in study.arms]
-
-    def list_values(key: str) -> list[Any]:
-        return [value for value in dict.fromkeys(run.get(key) for run in runs) if value is not None]
-
-    def list_unchanged(key: str) -> list[Any]:
-        changed = (file.get_changes(arm.method) | file.get_grid(arm.method) for arm in study.arms)
-        own = (run for run, changes in zip(runs, changed, strict=True) if key not in changes)
-        return [value for value in dict.fromkeys(run.get(key) for run in own) if value is not None]
-
-    keys = [*study.like.cell.settings, "optim.lr", "optim.momentum", "optim.weight_decay", "optim.clip", *file.settings]
+    runs = [study.runs[(arm.choose(results.scores) or arm.candidates[0]).runs[0]] for arm in study.arms]
+    shared, own = _sort_settings([(arm.method, run) for arm, run in zip(study.arms, runs, strict=True)])
     frames = results.frames.runs
     counted = frames[frames.index.isin([name for arm in study.arms for name in results.list_runs(arm)])]
     rates = results.numbers.set_index("method").filter(regex="^(first|warm|last)_rate$").dropna(how="all")
-    nets = (describe_network(run["model.name"], run["model.width"]) for run in runs)
     values = {
-        "file": file,
+        "results": results,
+        "file": study.file,
         "like": study.like,
         "paper": PAPERS[study.start.paper],
         "runs": runs,
-        "data": describe_data(runs),
-        "networks": " or ".join(dict.fromkeys(nets)),
-        "values": list_values,
-        "shared": {key: own for key in keys if key not in (*TOLD, *file.vary) and (own := list_unchanged(key))},
-        "rates": {
-            name: [own[when].dropna().tolist() for when in own] for name, own in rates.groupby(level=0, sort=False)
-        },
+        "data": [*dict.fromkeys(describe_data([run]) for run in runs)],
+        "networks": [*dict.fromkeys(describe_network(run["model.name"], run["model.width"]) for run in runs)],
+        "values": lambda key: [value for value in dict.fromkeys(run.get(key) for run in runs) if value is not None],
+        "shared": shared,
+        "own": own,
+        "rates": {name: [rows[when].dropna().tolist() for when in rows] for name, rows in rates.groupby(level=0)},
         "has_edges": results.numbers.filter(like=" at edge").eq(True).any(axis=None),
         "has_misses": results.numbers.filter(like=" missed").any(axis=None),
-        "copies": note_of_copies(counted) + note_copies(counted, results.other_copies),
+        "modified": note_of_copies(counted),
+        "copies": note_copies(counted, results.other_copies),
     }
-    captions = TEMPLATES.get_template("captions.j2").make_module(values)
-    return {name: " ".join(getattr(captions, name).split()) for name in ("table", "curves", "tuning")}
+    captions, settings = (TEMPLATES.get_template(f"{name}.j2").make_module(values) for name in ("captions", "settings"))
+    rows = [[name, " ".join(text.split())] for name, text in vars(settings)["rows"] if text.strip()]
+    return {name: " ".join(getattr(captions, name).split()) for name in ("table", "curves", "tuning")}, rows
 
 
 def _write_numbers(numbers: pd.DataFrame, path: Path) -> None:
@@ -100,7 +121,7 @@ def _write_numbers(numbers: pd.DataFrame, path: Path) -> None:
 
 def write_results(results: Results, folder: Path) -> None:
     """Write `table`, `curves`, `tuning` and `page` into a folder, each in its formats."""
-    captions = write_captions(results)
+    captions, settings = write_texts(results)
     figures = {"curves": draw_curves(results)}
     if results.study.file.is_tuned:
         figures["tuning"] = draw_tuning(results)
@@ -110,7 +131,9 @@ def write_results(results: Results, folder: Path) -> None:
     label = re.sub(r"[^A-Za-z0-9]+", "-", results.study.path.stem)
     texts = results.tabulate() | {"caption": captions["table"], "figures": {name: captions[name] for name in figures}}
     for name in ("table.tex", "table.md", "page.tex"):
-        output.write_text(folder / name, TEMPLATES.get_template(f"{name}.j2").render(texts, label=label))
+        output.write_text(
+            folder / name, TEMPLATES.get_template(f"{name}.j2").render(texts, label=label, settings=settings)
+        )
     for name, figure in figures.items():
         _write_numbers(figure.numbers, folder / f"{name}.csv")
         box = output.lay_out(figure.canvas)

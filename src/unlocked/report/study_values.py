@@ -1,6 +1,7 @@
 """Reads the measures of a study from records, and names and formats them."""
 
 import math
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -12,11 +13,20 @@ from unlocked.planning.study_measures import TO_TARGET, is_percentage, is_rising
 lazy from unlocked.papers.acid.common import learning_rate as gossip_rate
 lazy from unlocked.papers.forward_gradient.training import learning_rate as forward_rate
 
+ACCURACY = "test_accuracy"
 TITLES = {
     "optim.lr": "learning rate",
-    "optim.weight_decay": "weight decay",
-    "optim.momentum": "momentum",
+    "optim.clip": "largest gradient norm",
+    "optim.warmup_epochs": "warm-up epochs",
+    "model.name": "network",
     "model.width": "width",
+    "data.name": "data set",
+    "data.size": "image size (pixels)",
+    "evaluation.points": "evaluations",
+    "clock.gradient_seconds": "time of a gradient (s)",
+    "clock.latency": "latency (s)",
+    "clock.bandwidth": "bandwidth (bytes/s)",
+    "rate": "averagings per gradient",
     "train_loss": "training loss",
     "virtual_seconds": "simulated seconds",
     "time": "simulated seconds",
@@ -28,11 +38,14 @@ TITLES = {
 
 def get_title(key: str) -> str:
     """Return a setting or a measure in words."""
-    return TITLES.get(key, key.removeprefix("options.").replace("_", " ")) + " (%)" * is_percentage(key)
+    words = re.sub(r"^(options|optim|clock)\.", "", key).replace("_", " ").replace(".", " ")
+    return TITLES.get(key, words) + " (%)" * is_percentage(key)
 
 
 def format_value(value: Any) -> str:
-    return f"{value:g}" if isinstance(value, float) else str(value)
+    if isinstance(value, list):
+        return f"[{', '.join(map(format_value, value))}]"
+    return f"{value:.9g}" if isinstance(value, float) else str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def format_like(value: float, size: float, measure: str, sign: str = "") -> str:
