@@ -97,7 +97,7 @@ class Plan:
         self._runs_of_row: dict[str, dict[int, str]] = {}
         self._agreed: dict[str, dict[str, Any]] = {}
         self._planned: dict[str, Item] = {}
-        self._list_experiments = functools.cache(self._read_experiments)
+        self._experiments: dict[str, tuple[list[TableCell], list[TableCell]]] = {}
         self.origin: Plan | None = None  # the plan whose runs `preferring` has replaced
         self._shown_for: Mapping[str, str] = {}
         self.study: Study | None = None
@@ -162,12 +162,14 @@ class Plan:
         settings = {key: value for key, value in settings.items() if key in list_dotted_names(kind)}
         return config.build_run_dropping_unused(kind, settings | dict(changes), changes)[0].with_local_data()
 
-    def _read_experiments(self, name: str) -> tuple[list[TableCell], list[TableCell]]:
+    def _list_experiments(self, name: str) -> tuple[list[TableCell], list[TableCell]]:
         """Return the curves and the published cells of an item, without runs."""
-        group, key, entry = self._entries[name]
-        points = (point for grid in entry.get("experiments", ()) for point in expand_grid(grid))
-        curves = [TableCell(key, point, "accuracy", "") for point in points]
-        return curves, [cell for cell in published.read_cells(group) if cell.item == key]
+        if name not in self._experiments:
+            group, key, entry = self._entries[name]
+            points = (point for grid in entry.get("experiments", ()) for point in expand_grid(grid))
+            curves = [TableCell(key, point, "accuracy", "") for point in points]
+            self._experiments[name] = curves, [cell for cell in published.read_cells(group) if cell.item == key]
+        return self._experiments[name]
 
     def _find_cells(self, row: Row) -> list[TableCell]:
         """Return the cells and curves that a row stands for."""
