@@ -191,7 +191,12 @@ def test_a_column_that_is_no_setting_or_has_no_effect_is_refused(tmp_path):
     with pytest.raises(DataError, match=r"optim\.rl.*optim\.lr"):
         Plan(write(tmp_path / "mine.csv", [["cells", "seeds", "optim.rl"], [RING, 0, 1]]))
     with pytest.raises(SettingError, match=r"row 2.*graph"):
-        Plan(write(tmp_path / "mine.csv", [["cells", "seeds", "method", "graph"], [RING, 0, "allreduce", "ring"]]))
+        Plan(
+            write(
+                tmp_path / "mine.csv",
+                [["cells", "seeds", "graph"], ["acid_table_4 method=allreduce workers=4", 0, "ring"]],
+            )
+        )
 
 
 def test_a_sheet_cannot_pass_for_one_of_ours(tmp_path):
