@@ -2,8 +2,10 @@
 
 Writes `benchmarks/results/gpu.json` and `gpu.md`. Images are random. Each case has a process of its own: `--jobs` of
 them compile at once, and are then timed one after the other. `--authors FOLDER` also times the released code of the
-paper on forward gradients, from a checkout whose requirements are installed. To try the script without a GPU, use
-`--size tiny --device cpu --cases ring_64 --results FOLDER`.
+paper on forward gradients, from a checkout whose requirements are installed.
+
+Without a card, it counts bytes, launches and Python's time on the tests' null GPU, and writes `gpu_counted.json` and
+`gpu_counted.md`. To try the timing without one, use `--size tiny --device cpu --cases ring_64 --results FOLDER`.
 """
 
 import argparse
@@ -15,6 +17,8 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
+from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -22,16 +26,19 @@ from unittest import mock
 
 import pages
 import torch
+import traffic
 from filelock import FileLock
 from torch import Tensor
 from torch.nn.functional import cross_entropy
 
+from unlocked._utils.paths import ROOT
 from unlocked.errors import format_with_type
 from unlocked.papers.acid.common import build_model
 from unlocked.papers.run import Run
 from unlocked.planning import gpus
 from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
+from unlocked.store.provenance import NULL_GPU
 from unlocked.training import runner
 from unlocked.vision.data import Dataset
 
@@ -45,19 +52,20 @@ CELLS = {  # one of every other table with accuracies
     "ring_4": "acid_table_4 method=acid graph=ring workers=4",
     "allreduce_64": "acid_table_4 method=allreduce workers=64",
     "imagenet_16": "acid_table_5 method=acid graph=ring workers=16 rate=1",
-    "table_2": "forward_gradient_table_2 data.name=cifar10 guess=ntk auxiliary=cnn space=weight",
+    "table_2": "forward_gradient_table_2 data.name=imagenet32 guess=ntk auxiliary=mlp space=activity",
     "table_4": "forward_gradient_table_4 model.name=resnet18_8 guess=local auxiliary=cnn",
-    "table_5": "forward_gradient_table_5 model.name=resnet18_8 guess=local auxiliary=mlp space=activity",
+    "table_5": "forward_gradient_table_5 model.name=resnet18_8 distribution=gaussian auxiliary=linear space=activity",
     "table_6": "forward_gradient_table_6 model.name=resnet18_8 auxiliary=linear",
-    "table_7": "forward_gradient_table_7 data.name=cifar100 model.name=resnet18_8 guess=global",
+    "table_7": "forward_gradient_table_7 data.name=imagenette model.name=resnet18_8 guess=global",
     "table_8": "forward_gradient_table_8 model.width=0.5 distribution=gaussian space=weight",
-    "table_9": "forward_gradient_table_9 data.name=fashion_mnist model.name=resnet18_8 distribution=rademacher "
+    "table_9": "forward_gradient_table_9 data.name=cifar100 model.name=resnet18_8 distribution=rademacher "
     "auxiliary=linear space=activity",
     "table_10": "forward_gradient_table_10 model.width=4 guess=local auxiliary=linear",
     "table_11": "forward_gradient_table_11 model.name=resnet18_8 auxiliary=linear space=weight",
     "table_12": "forward_gradient_table_12 model.name=resnet18_8 target=local guess=local",
 }
 TINY = {"model.width": 0.0625, "data.train_limit": 256, "optim.batch_size": 2, "evaluation.recalibration_batches": 1}
+H200 = "90:143000"  # as a null GPU: its architecture and MiB
 TURNS = 3
 TURN_SECONDS = 0.3
 WARM_UP_GRADIENTS = 3  # of every worker, so that each has its graph
@@ -156,8 +164,9 @@ def time_call(function: Callable[[], object], device: str) -> float:
     return read_clock(device) - start
 
 
-def take_gradients(steps: Steps, count: int) -> None:
-    next(done for done in itertools.accumulate(steps) if done >= count)
+def take_gradients(steps: Steps, count: int) -> int:
+    """Take at least so many gradients, and return their number."""
+    return next(done for done in itertools.accumulate(steps) if done >= count)
 
 
 def time_gradient(steps: Steps, device: str) -> float:
@@ -194,12 +203,13 @@ class Case:
         for steps in self.ways.values():
             take_gradients(steps, WARM_UP_GRADIENTS)
 
-    def measure(self) -> dict[str, float | None]:
+    def measure(self) -> dict[str, Any]:
         """Time the ways in turns. The whole run is its gradients and its evaluations, without its start."""
         device = self.run.device
         turns = [{way: time_gradient(steps, device) for way, steps in self.ways.items()} for _ in range(TURNS)]
         milliseconds = {way: median(turn[way] for turn in turns) for way in self.ways}
-        row: dict[str, float | None] = {f"{way} (ms)": value for way, value in milliseconds.items()}
+        row: dict[str, Any] = {"step": str(self.training.fast_path or "plain")}
+        row |= {f"{way} (ms)": value for way, value in milliseconds.items()}
         row["/ plain"] = milliseconds["compiled"] / milliseconds["plain"]
         gradients = self.run.estimate().gradients
         seconds = gradients * milliseconds["compiled"] / 1e3
@@ -226,13 +236,22 @@ def measure_case(name: str, precision: str, options: argparse.Namespace, prepare
     return row
 
 
-def measure(options: argparse.Namespace) -> dict[str, pages.Rows]:
-    """Measure the headlines in both precisions, and the other cells in bfloat16."""
-    if options.device != "cpu" and not gpus.count_gpus():
-        raise SystemExit("benchmarks/gpu.py: this machine has no usable GPU; --size tiny --device cpu tries it out")
+def check_options(options: argparse.Namespace) -> None:
     for option, values, known in (("size", [options.size], ("papers", "tiny")), ("cases", options.cases, NAMES)):
         if unknown := [value for value in values if value not in known]:
             raise SystemExit(f"benchmarks/gpu.py: --{option} {unknown[0]}: must be one of {', '.join(known)}")
+
+
+def list_selections(names: list[str]) -> pages.Rows:
+    return [{"case": name, "cell": f"`{(HEADLINES | CELLS)[name]}`"} for name in names]
+
+
+def measure(options: argparse.Namespace) -> dict[str, pages.Rows]:
+    """Measure the headlines in both precisions, and the other cells in bfloat16."""
+    check_options(options)
+    where = torch.cuda.get_device_name(options.device) if options.device != "cpu" else "no GPU: a trial of the script"
+    if where == NULL_GPU:
+        raise SystemExit("benchmarks/gpu.py: the null GPU has no times; without a card, the script starts it to count")
     cases = [(name, "float32") for name in options.cases if name in HEADLINES]
     cases += [(name, "bfloat16") for name in options.cases if options.device != "cpu"]
     context = multiprocessing.get_context("spawn")
@@ -243,13 +262,56 @@ def measure(options: argparse.Namespace) -> dict[str, pages.Rows]:
             prepared = manager.Barrier(len(group))
             futures = [pool.submit(measure_case, *case, options, prepared) for case in group]
             rows += [future.result() for future in futures]
-    where = torch.cuda.get_device_name(options.device) if options.device != "cpu" else "no GPU: a trial of the script"
     return {
         "machine": [{"device": where, "size": options.size}],
         "headlines": [row for row in rows if row["case"] in HEADLINES],
         "cells": [row for row in rows if row["case"] in CELLS],
-        "selections": [{"case": name, "cell": f"`{(HEADLINES | CELLS)[name]}`"} for name in options.cases],
+        "selections": list_selections(options.cases),
     }
+
+
+def count_case(name: str, options: argparse.Namespace) -> dict[str, Any]:
+    """Return what a gradient of a case asks of Python and of the device, in a process that has the null GPU."""
+    from null_gpu import read_counts, trainings
+
+    run = find_run((HEADLINES | CELLS)[name], "bfloat16", options)
+    runner.prepare_torch(run)
+    training = build_training(run, trainings.invent_data(run), compile=True)
+    training.measure(0)
+    steps = step_through(training)
+    gradients = WARM_UP_GRADIENTS * max(4, run.get("workers", 1))
+    take_gradients(steps, gradients)
+    seconds = []
+    launches = []
+    for _ in range(TURNS):
+        start, before = time.process_time(), read_counts()
+        done = take_gradients(steps, gradients)
+        seconds.append((time.process_time() - start) / done)
+        launches.append((read_counts().launches - before.launches) / done)
+    training.measure(1)
+    reserved = torch.cuda.max_memory_reserved() / 1e9
+    step = str(path := training.fast_path or "plain")
+    if training.fast_path:  # the same kernels, but launched by Python
+        path.speedups = [speedup for speedup in path.speedups if speedup != "replayed"]
+        path.graphs.clear()
+    with traffic.counting_traffic() as counted:
+        done = take_gradients(steps, gradients if run.get("graph") else 1)
+    row = {"case": name, "step": step, "GB moved": counted.bytes / done / 1e9, "launches": round(median(launches))}
+    print(row := row | {"Python (ms)": 1e3 * median(seconds), "GB reserved": reserved}, file=sys.stderr, flush=True)
+    return row
+
+
+def count(options: argparse.Namespace) -> dict[str, pages.Rows]:
+    """Count all cases in bfloat16, each in a process of its own."""
+    check_options(options)
+    sys.path.append(str(ROOT / "tests"))
+    if not find_spec("null_gpu") or not (null_gpu := import_module("null_gpu")).IS_AVAILABLE:
+        raise SystemExit("benchmarks/gpu.py: without a card, it needs a checkout, gcc and torch's build for CUDA 13")
+    rows = []
+    for name in options.cases:
+        with tempfile.TemporaryDirectory() as folder, null_gpu.start_process(folder, H200) as call:
+            rows.append(call(count_case, name, options))
+    return {"cases": rows, "selections": list_selections(options.cases)}
 
 
 NAMES = [*HEADLINES, *CELLS]
@@ -260,7 +322,8 @@ Written by `python benchmarks/gpu.py`. {environment}.
 {machine}
 
 Times in ms are those of one gradient with its batch, its update and its share of the averagings: the median of three
-turns. `plain` is `compile=false`. `run` is all gradients and evaluations, without the start. Images are random and on
+turns. `plain` is `compile=false`, and `step` is what became of `compile=true`.
+`run` is all gradients and evaluations, without the start. Images are random and on
 the GPU, so no JPEG is decoded. float32 has torch's default: convolutions in TF32.
 
 ## The headlines
@@ -280,5 +343,29 @@ The span of table 6 is not compiled, so it runs the same code twice.
 {selections}
 """
 
+COUNTED_TEXT = """# Trainings on a GPU, counted without one
+
+Written by `python benchmarks/gpu.py` on a machine without a card. {environment}.
+
+**These are counts on the null GPU, which computes nothing. No kernel was timed.** Each is of one gradient with its
+batch, its update and its share of the averagings, in bfloat16, compiled for sm_90, at the size `{size}`.
+
+- `GB moved` adds up the tensors that each kernel reads and writes. Caches would save some, and cuDNN may read more.
+- `launches` are kernels, copies and calls of libraries, also those within a graph.
+- `Python (ms)` is this machine's CPU time, the median of three turns. It lacks what a real driver takes for a launch,
+  and the decoding of JPEGs.
+- `GB reserved` is the peak of the whole run, without the CUDA context and cuDNN's workspaces.
+
+{cases}
+
+{selections}
+"""
+
 if __name__ == "__main__":
-    pages.write("gpu", TEXT, measure, size="papers", device="cuda", cases=NAMES, jobs=2, authors="")
+    chooser = argparse.ArgumentParser(add_help=False)
+    chooser.add_argument("--device")
+    defaults = {"size": "papers", "device": "cuda", "cases": NAMES}
+    if chooser.parse_known_args()[0].device == "cpu" or gpus.count_gpus():
+        pages.write("gpu", TEXT, measure, **defaults, jobs=2, authors="")
+    else:
+        pages.write("gpu_counted", COUNTED_TEXT, count, **defaults)

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 import torch
 
+import null_gpu
 from scales import read_plan
 from unlocked import cli
 from unlocked.forward_gradient import per_sample
@@ -168,7 +169,17 @@ def test_the_gpu_script_times_a_run_beside_its_peer(tmp_path: Path) -> None:
     assert "{" not in (tmp_path / "gpu.md").read_text()
 
 
-@pytest.mark.parametrize("arguments", [(), ("--size", "huge", "--device", "cpu")])
+@pytest.mark.long
+@pytest.mark.skipif(not null_gpu.IS_AVAILABLE, reason=null_gpu.NEEDS)
+def test_without_a_card_the_gpu_script_counts(tmp_path: Path) -> None:
+    done = run_gpu_script(tmp_path, "--cases", "ring_4")
+    assert {path.name for path in tmp_path.iterdir()} == {"gpu_counted.json", "gpu_counted.md"}, done
+    [row] = json.loads((tmp_path / "gpu_counted.json").read_text())["cases"]
+    assert row["step"] == "fused and replayed"
+    assert 2 < row["GB moved"] < 4  # ResNet-18's convolutions write 0.16 GB, and about 15 kernels touch as much
+
+
+@pytest.mark.parametrize("arguments", [("--cases", "none"), ("--size", "huge", "--device", "cpu")])
 def test_the_gpu_script_refuses_in_one_line(arguments: tuple[str, ...], tmp_path: Path) -> None:
     done = run_gpu_script(tmp_path, *arguments)
     assert (done.returncode, len(done.stderr.splitlines())) == (1, 1)

@@ -4,7 +4,6 @@ import shutil
 
 import pytest
 import torch
-from torch._inductor.exc import InductorError
 
 from comparison import assert_survives_stops
 from compiled_cases import ACID, FORWARD, NAMES, assert_measures_alike, assert_steps_alike, build, make_run
@@ -78,15 +77,75 @@ def test_what_cannot_be_compiled_says_so_once_and_trains_as_without(method, grap
     assert not graphs
 
 
-def test_without_a_working_compiler_the_step_runs_as_it_is(tiny_run, monkeypatch, capsys):
-    def fail(*_, **__):
-        raise InductorError(RuntimeError("Failed to find C compiler"), None)
+def fail(*_, **__):
+    raise RuntimeError("no C compiler")
 
-    monkeypatch.setattr(compilation, "standalone_compile", fail)
-    run = make_run("backpropagation", tiny_run)
-    assert_steps_alike(build(run, compile=True), build(run), 2)
+
+def spoil_and_fail(*tensors):
+    torch._foreach_zero_(tensors)
+    fail()
+
+
+@pytest.mark.parametrize(
+    ("name", "patched", "replacement"),
+    [
+        ("baseline", "make_fx", fail),
+        ("baseline", "standalone_compile", fail),
+        ("backpropagation", "standalone_compile", lambda *_, **__: spoil_and_fail),
+    ],
+)
+def test_after_a_failure_the_step_is_the_plain_one(name, patched, replacement, tiny_run, monkeypatch, capsys):
+    monkeypatch.setattr(compilation, patched, replacement)
+    run = make_run(name, tiny_run)
+    ours = build(run, compile=True)
+    assert_steps_alike(ours, build(run), steps=3)
     [line] = capsys.readouterr().err.splitlines()
     assert "C compiler" in line
+    assert str(ours.fast_path) == "plain"
+
+
+@pytest.mark.parametrize("name", [*ACID, "random guess"])
+def test_a_rehearsal_leaves_no_trace(name, tiny_run, monkeypatch):
+    """On a GPU, one comes before the first capture of each lane."""
+    start = compilation.Replay.start
+
+    def rehearse_and_start(replay, number, *inputs):
+        replay._rehearse(number, inputs)
+        return start(replay, number, *inputs)
+
+    monkeypatch.setattr(compilation.Replay, "start", rehearse_and_start)
+    run = make_run(name, tiny_run)
+    ours = build(run, compile=True)
+    ours.fast_path.speedups.clear()
+    assert_steps_alike(ours, build(run), *(2, 2) if "graph" in run.settings() else (1, 1))
+
+
+@pytest.mark.parametrize(("kernel", "stride", "padding"), [(3, 2, 1), (1, 1, 0), ((3, 1), 1, (1, 0)), (3, 1, 2)])
+def test_traced_convolutions_of_one_pixel_have_autograds_gradients(kernel, stride, padding, graphs):
+    layer = torch.nn.Conv2d(3, 5, kernel, stride, padding)
+
+    def differentiate(*tensors):
+        leaves = [tensor.detach().requires_grad_() for tensor in tensors]
+        with torch.enable_grad():
+            return torch.autograd.grad(layer._conv_forward(*leaves).sin().sum(), leaves)
+
+    tensors = torch.randn(4, 3, 1, 1), layer.weight.detach(), layer.bias.detach()
+    found = compilation.Compiled(differentiate, compilation.FastPath("cpu"))(*tensors)
+    torch.testing.assert_close(found, differentiate(*tensors))
+    assert ("convolution_backward" in graphs[0].code) == (padding == 2)  # which gives 3×3 pixels
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_compiled"),
+    [
+        ({"runtime.device": "cuda"}, True),
+        ({"runtime.device": "cuda", "runtime.compile": False}, False),
+        ({"runtime.device": "cuda", "optim.epochs": 1}, False),
+        ({}, False),
+    ],
+)
+def test_long_runs_on_a_gpu_are_compiled_by_default(settings, is_compiled, tiny_run):
+    assert tiny_run({"optim.epochs": 100} | settings).is_compiled == is_compiled
 
 
 def test_every_published_accuracy_but_those_of_the_span_can_be_compiled():

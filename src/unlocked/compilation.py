@@ -186,8 +186,7 @@ class Replay:
         self._pending.setdefault(lane, []).append(inputs)
         stream.wait_stream(torch.cuda.current_stream(self._path.device))
         with stream:
-            for copy, tensor in zip(self._inputs[lane], inputs, strict=True):
-                copy.copy_(tensor)
+            torch._foreach_copy_(self._inputs[lane], inputs)
             graph.replay()
         return results
 
@@ -211,7 +210,7 @@ class Replay:
 
     def _rehearse(self, number: int, inputs: list[Tensor]) -> None:
         """Make a call and undo it. It compiles and chooses kernels, which cannot be recorded."""
-        changed = [(tensor, tensor.clone()) for tensor in tree_leaves(self._list_changed(number))]
+        changed = [(tensor, tensor.to("cpu", copy=True)) for tensor in tree_leaves(self._list_changed(number))]
         try:
             self._function(number, *inputs)
         finally:

@@ -1,8 +1,8 @@
-"""Tests what records, estimates and the workflow make of GPUs. All of them are mock."""
+"""Tests what records, estimates and the workflow make of GPUs. None of them is real."""
 
 import pytest
 
-from mock_gpus import mock_gpus
+from planning.test_gpus import describe_two_gpus
 from unlocked.errors import SettingError
 from unlocked.planning import config, resources, shipped_files
 from unlocked.planning.plan import Plan
@@ -14,28 +14,29 @@ from unlocked.training.cards import SLOTS, claim_card
 ON_GPU = {"runtime.device": "cuda"}
 
 
-def test_the_table_names_the_gpu_and_its_time_is_not_the_cpus(tiny_run, results, tmp_path):
-    with mock_gpus():
-        runner.train([run := tiny_run(ON_GPU)], results)
+def test_the_table_names_the_gpu_and_its_time_is_not_the_cpus(tiny_run, results, tmp_path, monkeypatch):
+    monkeypatch.setattr("unlocked.store.provenance.name_device", lambda _: "A100")
+    runner.train([run := tiny_run()], results)
     table = runs_table.write(Sources(Plan("quick", only=[]), results, tmp_path), tmp_path / "mine.csv")
-    assert read_runs(table)["device"].tolist() == ["mock"]
+    assert read_runs(table)["device"].tolist() == ["A100"]
     assert shipped_files.read_seconds(table) == {run.id: 0}
 
 
 def test_memory_is_checked_where_the_workers_are(monkeypatch):
     """The card has 40 GB, and a worker's vectors take 134 MB."""
     monkeypatch.setattr(resources, "measure_main_memory", lambda: 4 * 10**9)
-    with mock_gpus():
-        for fitting in ({"workers": 64}, {"workers": 512, "method": "allreduce"}):
-            runner.check_machine(config.run_from({"paper": "acid", **fitting, **ON_GPU}))
-        with pytest.raises(SettingError, match="of GPU memory"):
-            runner.check_machine(config.run_from({"paper": "acid", "workers": 512, **ON_GPU}))
+    describe_two_gpus(monkeypatch)
+    for fitting in ({"workers": 64}, {"workers": 512, "method": "allreduce"}):
+        runner.check_machine(config.run_from({"paper": "acid", **fitting, **ON_GPU}))
+    with pytest.raises(SettingError, match="of GPU memory"):
+        runner.check_machine(config.run_from({"paper": "acid", "workers": 512, **ON_GPU}))
 
 
 def test_trainings_at_the_same_time_take_different_cards(tiny_run, tmp_path, monkeypatch):
     monkeypatch.setenv(SLOTS, str(tmp_path))
     runs = [tiny_run(ON_GPU), tiny_run({"runtime.device": "cuda:0"})]
-    with mock_gpus(), claim_card(runs) as first:
+    describe_two_gpus(monkeypatch)
+    with claim_card(runs) as first:
         with claim_card(runs) as second, claim_card(runs) as third:
             pass
         with claim_card(runs) as later:

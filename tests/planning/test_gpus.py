@@ -1,18 +1,15 @@
-"""Tests every kind of run on a mock second GPU, and what is said about GPUs that torch cannot use."""
+"""Lists a small run of every kind for the tests on GPUs, and tests what is said about GPUs that torch cannot use."""
 
 import itertools
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-import torch
 
-from comparison import StopAfter, train_here
-from mock_gpus import mock_gpus
-from papers.forward_gradient.runs import tiny
-from unlocked.errors import Interrupted, SettingError
+from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning import gpus
-from unlocked.training import loop, runner
+from unlocked.training import runner
 from unlocked.workflow import doctor
 
 SECOND = {"runtime.device": "cuda:1"}
@@ -71,37 +68,12 @@ def test_every_kind_of_run_has_a_case():
     assert {case.id for case in CASES} == {kind.__name__ for paper in PAPERS.values() for kind in paper.kinds}
 
 
-@pytest.mark.parametrize(("paper", "settings"), CASES)
-def test_a_run_on_the_second_gpu(paper, settings, tiny_run, results, monkeypatch):
-    """It is stopped, continues from its checkpoint, and uses no other GPU. A run without a network uses none."""
-    run = tiny_run(settings | SECOND) if paper == "acid" else tiny(**settings | SECOND)
-    monkeypatch.setattr(loop, "STEPS_PER_CHECK", 1)
-    with mock_gpus() as used:
-        runner.check_machine(run)
-        data = runner.load_data(runner.data_key(run))
-        with pytest.raises(Interrupted):
-            train_here(run, results, data, StopAfter(0))
-        summary = train_here(run, results, data).summary
-    assert (summary["status"], summary["provenance"]["resumed"]) == ("completed", 1)
-    assert not summary["counts"].get("deaths")
-    assert used == ({1} if run.network else set())
-
-
-@pytest.mark.parametrize(
-    ("mistake", "message"),
-    [
-        (lambda x: x + torch.ones(4), "tensors on"),
-        (lambda x: x * torch.ones(4, device="cuda"), "tensors on"),
-        (lambda x: torch.zeros(()).add_(x.sum()), "tensors on"),
-        (lambda x: torch.ones(4)[x.long()], "tensors on"),
-        (lambda x: (2 * x)[1:].numpy(), "NumPy"),
-        (lambda x: torch.randn(4, generator=torch.Generator(), device=x.device), "generator"),
-        (lambda x: torch.nn.functional.batch_norm(x.view(2, 2), None, None, x[1:3], training=True), "misaligned"),
-    ],
-)
-def test_the_mock_gpus_notice_mistakes(mistake, message):
-    with mock_gpus(), pytest.raises((RuntimeError, TypeError), match=message):
-        mistake(torch.ones(4).to("cuda:1"))
+def describe_two_gpus(monkeypatch):
+    """Let torch report two cards of 40 GB, on which nothing can be computed."""
+    monkeypatch.setattr("torch.cuda.is_available", lambda: True)
+    monkeypatch.setattr("torch.cuda.device_count", lambda: 2)
+    monkeypatch.setattr("torch.cuda.get_device_capability", lambda _: (8, 0))
+    monkeypatch.setattr("torch.cuda.get_device_properties", lambda _: SimpleNamespace(name="A100", total_memory=4e10))
 
 
 def test_a_run_without_a_network_needs_no_gpu(tiny_run, trained, monkeypatch):
@@ -126,43 +98,44 @@ def test_an_old_driver(tiny_run, monkeypatch):
 
 
 @pytest.fixture
-def old_and_new(monkeypatch):
-    """Mock a V100 and an A100, and the kernels of torch for CUDA 13."""
-    with mock_gpus(), monkeypatch.context() as patch:
-        patch.setattr("torch.cuda.get_device_capability", [(7, 0), (8, 0)].__getitem__)
-        patch.setattr("torch.cuda.get_arch_list", lambda: ["sm_75", "sm_80", "sm_90", "sm_120", "compute_120"])
-        yield patch
+def old_gpus(monkeypatch):
+    """Describe two V100, and the kernels of torch for CUDA 13."""
+    describe_two_gpus(monkeypatch)
+    monkeypatch.setattr("torch.cuda.get_device_capability", [(7, 0), (7, 0)].__getitem__)
+    monkeypatch.setattr("torch.cuda.get_arch_list", lambda: ["sm_75", "sm_80", "sm_90", "sm_120", "compute_120"])
+    return monkeypatch
 
 
 @pytest.mark.parametrize(
     ("capability", "works"), [((6, 1), False), ((7, 5), True), ((8, 9), True), ((10, 0), False), ((13, 0), True)]
 )
-def test_which_gpus_have_kernels(old_and_new, capability, works):
-    old_and_new.setattr("torch.cuda.get_device_capability", lambda _: capability)
+def test_which_gpus_have_kernels(old_gpus, capability, works):
+    old_gpus.setattr("torch.cuda.get_device_capability", lambda _: capability)
     assert (not gpus.explain_missing_kernels(0)) == works
 
 
-def test_only_the_chosen_gpu_counts(old_and_new, tiny_run):
+def test_only_the_chosen_gpu_counts(old_gpus, tiny_run):
+    old_gpus.setattr("torch.cuda.get_device_capability", [(7, 0), (8, 0)].__getitem__)
     runner.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
     with pytest.raises(SettingError, match=r"GPU 0 has compute capability 7\.0, this torch has kernels for 7\.5, 8\.0"):
         runner.check_machine(tiny_run({"runtime.device": "cuda"}))
-    old_and_new.setattr("torch.cuda.get_device_capability", [(8, 0), (7, 5)].__getitem__)
+    old_gpus.setattr("torch.cuda.get_device_capability", [(8, 0), (7, 5)].__getitem__)
     with pytest.raises(SettingError, match="use float32"):
         runner.check_machine(tiny_run(SECOND | {"runtime.precision": "bfloat16"}))
 
 
-@pytest.mark.usefixtures("old_and_new")
+@pytest.mark.usefixtures("old_gpus")
 def test_doctor_names_the_gpu_that_does_not_work():
     assert "GPU 0 has compute capability 7.0" in said_by_doctor()
 
 
 @pytest.mark.parametrize(("workers", "device", "gives"), [(2, "cuda", None), (4, "cuda", 2), (2, "cuda:1", 1)])
-def test_nccl_needs_a_gpu_for_each_worker(tiny_run, workers, device, gives):
+def test_nccl_needs_a_gpu_for_each_worker(tiny_run, workers, device, gives, monkeypatch):
     settings = {"engine": "processes", "method": "allreduce", "runtime.backend": "nccl", "runtime.force": True}
     run = tiny_run(settings | {"workers": workers, "runtime.device": device})
-    with mock_gpus():
-        if gives is None:
+    describe_two_gpus(monkeypatch)
+    if gives is None:
+        runner.check_machine(run)
+    else:
+        with pytest.raises(SettingError, match=f"gives them {gives}: use gloo"):
             runner.check_machine(run)
-        else:
-            with pytest.raises(SettingError, match=f"gives them {gives}: use gloo"):
-                runner.check_machine(run)

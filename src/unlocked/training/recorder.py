@@ -194,7 +194,7 @@ class Recorder:
         """Return the summary of the record. An unfinished run has no final metrics."""
         data = self.data
         return {
-            "run_id": self.folder.name,
+            "run_id": self.run.id,
             "config_hash": self.run.hash,
             "status": status,
             "metrics": {} if status == UNFINISHED else final_metrics(self.rows),

@@ -157,7 +157,7 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
 
 
 def _set_apart(run: Run, folder: Path) -> tuple[Run, Path]:
-    """Return a run without W&B, and a folder that no catalogue lists and no real training continues."""
+    """Return a run without W&B, and a folder that never becomes a record, and that no real training continues."""
     say(f"{run.id} is on the null GPU, which computes nothing: its numbers are made up, and are no result")
     unlogged = dataclasses.replace(run, runtime=dataclasses.replace(run.runtime, wandb="disabled"))
     return unlogged, folder.with_name(f"{folder.name}.null")
