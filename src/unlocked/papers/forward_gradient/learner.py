@@ -124,6 +124,8 @@ class CompiledLearner(Learner):
         return {name: value for name in REPORTED if (value := getattr(estimate, name)) is not None}
 
     def _compare(self, net: Net, images: Tensor, labels: Tensor, noise: Draw) -> Measured:
+        if self._rehearsed is None:  # the step is recorded first: its rehearsals would not fit beside this larger graph
+            return super()._compare(net, images, labels, noise)
         if self._measure_noise is None:
             self._measure_noise = []
             super()._compare(net, images, labels, _note_draws(self._measure_noise))
