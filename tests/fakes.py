@@ -1,11 +1,10 @@
-"""Fake records, figures, tables and verdicts, and a fake W&B server, to test reports without training."""
+"""Fake records, figures and tables, and a fake W&B server, to test reports without training."""
 
 import atexit
 import copy
 import functools
 import gzip
 import json
-import math
 import os
 import shutil
 import tempfile
@@ -21,7 +20,6 @@ import pytest
 import wandb
 from matplotlib.figure import Figure as Canvas
 
-from unlocked.analysis import claims
 from unlocked.items import output
 from unlocked.items.context import Context
 from unlocked.items.table import Table
@@ -90,22 +88,8 @@ def fake_files(sources: Sources, name: str) -> None:
     output.save(made, stem, load_context(item, sources.plan, sources.results))
 
 
-def fake_verdicts(sources: Sources) -> None:
-    """Write a file of verdicts like the workflow's, with two claims, the second of which has two parts."""
-    about = {"source": "the abstract", "conditions": "Ring.", "part": "p", "unit": "ratio"}
-    about |= {"n": 2, "pairs": 2, "above": -math.inf, "below": 1, "printed_pairs": 0, "printed_hold": 0}
-    a1 = {"id": "A1", "paper": "acid", "claim": "It helps.", "claim_verdict": claims.SUPPORTED}
-    b1 = {"id": "B1", "paper": "forward_gradient", "claim": "It is close.", "claim_verdict": claims.IN_PART}
-    good = {"verdict": claims.SUPPORTED, "effect": 0.36, "low": 0.138, "high": 0.952}
-    none = {"verdict": claims.NOT_TESTED, "pairs": 0, "printed_refusal": "no record of <x>"}
-    cases = ((a1, good, "ratio of a to b"), (b1, good, "gap in weights"), (b1, none, "gap in outputs"))
-    rows = [{**about, **claim, **part, "statistic": statistic} for claim, part, statistic in cases]
-    sources.verdicts.parent.mkdir(parents=True, exist_ok=True)
-    pd.DataFrame(rows, columns=list(claims.COLUMNS)).to_csv(sources.verdicts, index=False)
-
-
 def fake_sources(folder: Path) -> Sources:
-    """Return the sources of the quick plan, with fake records and verdicts, and files for the items in `BUILT`."""
+    """Return the sources of the quick plan, with fake records, and files for the items in `BUILT`."""
     built = _build_sources()
     shutil.copytree(built.results.parent, folder, dirs_exist_ok=True)
     return Sources(copy.copy(built.plan), folder / "results", folder / "figures")
@@ -122,7 +106,6 @@ def _build_sources() -> Sources:
         fake_record(sources.plan.runs[name], sources.results, sorted(plotted))
     for name in BUILT:
         fake_files(sources, name)
-    fake_verdicts(sources)
     return sources
 
 

@@ -2,6 +2,7 @@
 
 import math
 from dataclasses import replace
+from unittest import mock
 
 import numpy as np
 import pandas as pd
@@ -14,6 +15,7 @@ from unlocked.analysis.inference import Effect, summarise
 from unlocked.errors import SettingError
 from unlocked.items.cell import TableCell
 from unlocked.items.frames import Frames
+from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Claim
 from unlocked.planning.schema import ClaimConfig, Part
 from unlocked.settings import build
@@ -23,7 +25,7 @@ AHEAD = Part(cells={"item": ["table"]}, of={"guess": "local"}, to={"guess": "ran
 NOTHING = to_frames([])
 
 
-def judge(accuracies, part=AHEAD, deviation="", diverged=(), **options):
+def judge(accuracies, part=AHEAD, deviation="", diverged=(), as_published=False, **options):
     """Judge a part on cells, which are given as {(guess, net, auxiliary): the accuracies of its seeds}."""
     cells, runs = [], {}
     for number, (key, values) in enumerate(accuracies.items()):
@@ -38,27 +40,29 @@ def judge(accuracies, part=AHEAD, deviation="", diverged=(), **options):
                 "data.name": "digits",
             }
     claim = Claim("X", ClaimConfig(paper="acid"), {"p": part}, {"p": part.find_pairs(cells)}, **options)
-    return claims.judge_part(claim, "p", Frames(pd.DataFrame.from_dict(runs, orient="index"), NOTHING.history))
+    frames = Frames(pd.DataFrame.from_dict(runs, orient="index"), NOTHING.history)
+    with mock.patch.object(claims, "_is_as_published", return_value=as_published):
+        return claims.describe_part(claims.judge_part(claim, "p", frames))
 
 
 def test_one_pair_with_seeds_has_the_interval_of_a_paired_t_test():
     local, random = [80, 83, 81, 86], [70, 75, 74, 72]
     row = judge({("local", 8): local, ("random", 8): random})
     assert (row["low"], row["high"]) == pytest.approx(tuple(scipy.stats.ttest_rel(local, random).confidence_interval()))
-    assert (row["effect"], row["pairs"], row["verdict"]) == (pytest.approx(9.75), 4, claims.SUPPORTED)
+    assert (row["effect"], row["pairs"], row["verdict"]) == (pytest.approx(9.75), 4, claims.REPRODUCED)
 
 
 def test_our_runs_and_printed_values_get_the_same_effect():
     cells = {(guess, net): [50 + net * (guess == "local")] for guess in ("local", "random") for net in (2, 4, 12)}
     row = judge(cells)
     assert row["effect"] == pytest.approx(row["printed_effect"]) == pytest.approx(row["printed_same"]) == 6
-    assert (row["printed_pairs"], row["printed_hold"], row["printed_verdict"]) == (3, 3, claims.SUPPORTED)
+    assert (row["printed_pairs"], row["printed_hold"], row["printed_verdict"]) == (3, 3, claims.HOLDS)
 
 
 def test_pairs_that_share_a_run_are_no_independent_evidence():
     cells = {("local", 8, kind): [value] for kind, value in (("cnn", 40), ("mlp", 41), ("linear", 42))}
     row = judge(cells | {("random", 8): [70]})
-    assert (row["pairs"], row["n"], row["effect"], row["verdict"]) == (3, 1, pytest.approx(-29), claims.NOT_TESTED)
+    assert (row["pairs"], row["n"], row["effect"], row["verdict"]) == (3, 1, pytest.approx(-29), claims.TOO_FEW)
 
 
 def test_a_clustered_interval_of_equal_groups_is_that_of_their_means():
@@ -76,20 +80,22 @@ def test_the_interval_covers_the_true_mean_as_often_as_it_says():
 
 def test_one_pair_counts_at_the_papers_setting_by_the_published_deviations():
     cells = {("local", 8): [60], ("random", 8): [50]}
-    row = judge(cells, deviation="1", has_papers_setting=True)
+    row = judge(cells, deviation="1", as_published=True)
     assert (row["high"] - 10, row["verdict"]) == (
         pytest.approx(math.sqrt(2) * scipy.stats.t.ppf(0.975, 3)),
-        "supported",
+        "reproduced",
     )
-    assert judge(cells, deviation="5", has_papers_setting=True)["verdict"] == claims.INCONCLUSIVE
-    assert judge(cells, deviation="1")["verdict"] == judge(cells, has_papers_setting=True)["verdict"] == "not tested"
+    assert row["is_borrowed"]
+    assert not judge({("local", 8): [60, 61, 63], ("random", 8): [50] * 3}, as_published=True)["is_borrowed"]
+    assert judge(cells, deviation="5", as_published=True)["verdict"] == claims.INCONCLUSIVE
+    assert judge(cells, deviation="1")["verdict"] == judge(cells, as_published=True)["verdict"] == "too few runs"
 
 
-@pytest.mark.parametrize(("seeds", "verdict"), [(2, claims.NOT_TESTED), (3, claims.NOT_SUPPORTED)])
+@pytest.mark.parametrize(("seeds", "verdict"), [(2, claims.TOO_FEW), (3, claims.NOT_REPRODUCED)])
 def test_too_little_evidence_refutes_nothing(seeds, verdict):
     cells = {("local", 8): [10, 11, 10.5][:seeds], ("random", 8): [90, 90, 90][:seeds]}
     assert judge(cells)["verdict"] == verdict
-    assert judge(cells, is_judged=False)["verdict"] == claims.NOT_TESTED
+    assert judge(cells, is_judged=False)["verdict"] == claims.NOT_JUDGED
 
 
 def test_a_run_that_diverged_has_the_accuracy_of_guessing():
@@ -103,13 +109,13 @@ def test_ratios_are_averaged_on_their_logarithms():
         TableCell("table", {"guess": guess, "net": net}, "minutes", str(value))
         for (guess, net), value in values.items()
     ]
-    observed = comparisons.compare_cells(part, part.find_pairs(cells), comparisons.read_printed)
+    observed = comparisons.compare_cells(part.find_pairs(cells), comparisons.read_printed)
     assert comparisons.average(part, observed).value == pytest.approx(2)
 
 
 @pytest.mark.parametrize(
     ("low", "high", "verdict"),
-    [(0.1, 0.4, "supported"), (-0.1, 0.4, "inconclusive"), (0.1, 0.6, "inconclusive"), (0.6, 0.9, "not supported")],
+    [(0.1, 0.4, "reproduced"), (-0.1, 0.4, "inconclusive"), (0.1, 0.6, "inconclusive"), (0.6, 0.9, "not reproduced")],
 )
 def test_a_range_has_to_hold_the_whole_interval(low, high, verdict):
     assert claims.decide_verdict(Effect((low + high) / 2, low, high), Part(above=0, below=0.5)) == verdict
@@ -118,10 +124,10 @@ def test_a_range_has_to_hold_the_whole_interval(low, high, verdict):
 @pytest.mark.parametrize(
     ("parts", "whole"),
     [
-        (["supported", "not tested"], "supported in part"),
-        (["supported", "not tested", "inconclusive"], "inconclusive"),
-        (["supported", "not supported", "not tested"], "not supported"),
-        (["not tested"], "not tested"),
+        (["reproduced", "too few runs"], "reproduced in part"),
+        (["reproduced", "too few runs", "inconclusive"], "inconclusive"),
+        (["reproduced", "not reproduced", "too few runs"], "not reproduced"),
+        (["too few runs"], "too few runs"),
     ],
 )
 def test_a_claim_has_the_verdict_of_its_worst_part(parts, whole):
@@ -134,7 +140,7 @@ def without_runs():
 
 
 def test_without_runs_only_computed_claims_have_a_verdict(without_runs):
-    assert {*without_runs.query("verdict != 'not tested'")["id"]} == {"A5", "A13", "A14"}
+    assert {*without_runs.query("verdict != 'too few runs'")["id"]} == {"A5", "A13", "A14"}
     assert without_runs.loc["A14", "star"]["effect"] == pytest.approx(-0.5, abs=1e-3)
 
 
@@ -146,7 +152,7 @@ def test_the_papers_own_numbers(without_runs):
 
 
 def test_exactly_the_parts_that_the_papers_numbers_fail_say_so(without_runs):
-    fails = without_runs["printed_verdict"].isin([claims.MIXED, claims.NOT_SUPPORTED])
+    fails = without_runs["printed_verdict"].isin([claims.MIXED, claims.FAILS])
     assert fails.any()
     assert fails.equals(without_runs["printed_refusal"] != "")
 
@@ -154,6 +160,14 @@ def test_exactly_the_parts_that_the_papers_numbers_fail_say_so(without_runs):
 def test_a_stored_table_is_shown_as_a_new_one(without_runs, tmp_path):
     without_runs.to_csv(tmp_path / "verdicts.csv", index=False, float_format="%.6g")
     assert claims.as_text(claims.read(tmp_path / "verdicts.csv")) == claims.as_text(without_runs.reset_index(drop=True))
+
+
+def test_a_table_with_the_former_words_opens(tmp_path):
+    new = claims.read(ROOT / "paper_figures" / "photographs" / "claims" / "verdicts.csv")
+    words = dict.fromkeys([claims.REPRODUCED, claims.COMPUTED, claims.HOLDS], "supported")
+    words |= {claims.NOT_REPRODUCED: "not supported", claims.FAILS: "not supported", claims.TOO_FEW: "not tested"}
+    new.replace(words).drop(columns="observations").to_csv(tmp_path / "verdicts.csv", index=False)
+    assert claims.as_text(claims.read(tmp_path / "verdicts.csv")) == claims.as_text(new)
 
 
 @pytest.mark.parametrize("part", [{}, {"above": 1, "below": 0}, {"below": "low"}, {"above": 0, "measure": "luck"}])

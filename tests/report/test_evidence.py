@@ -13,7 +13,15 @@ from unlocked.planning.config import ROOT
 from unlocked.record import load_model
 from unlocked.report import overview, runs_table
 from unlocked.report.accuracies import list_trainings
-from unlocked.report.evidence import NARROW_NETS, OWN_SETTING, EvidenceTable, gather_evidence, list_scales, plan_scale
+from unlocked.report.evidence import (
+    NARROW_NETS,
+    OWN_SETTING,
+    SMALL_IMAGES,
+    EvidenceTable,
+    gather_evidence,
+    list_scales,
+    plan_scale,
+)
 from unlocked.report.sources import Sources
 from unlocked.report.templates import render_passage
 from unlocked.store import archive, travel
@@ -43,8 +51,29 @@ def test_what_needs_no_training_is_not_called_reproduced(shipped):
 
 def test_the_small_ring_stands_in_for_the_papers(shipped):
     assert {(one.setting, one.target.name) for one in shipped.findings["A2"].comparisons} == {
-        (NARROW_NETS, "acid_small_images")
+        (SMALL_IMAGES, "acid_small_images")
     }
+
+
+def test_setups_that_disagree_stand_beside_the_verdict(shipped):
+    found = {
+        (name, one.part["part"], one.setting, one.verdict)
+        for name, finding in shipped.findings.items()
+        for one in finding.disagreements
+    }
+    assert found == {
+        ("A2", "train_loss", NARROW_NETS, "not reproduced"),
+        ("A7", "accuracy", SMALL_IMAGES, "reproduced"),
+    }
+    lines = {
+        line.split("**")[1]: line
+        for line in render_passage("claims", evidence=shipped).split("\n|")[1:]
+        if "**" in line
+    }
+    assert list(lines) == sorted(lines, key=lambda name: (name[0], int(name[1:])))
+    assert "1.24" in lines["A2"]
+    assert "3.08" in lines["A7"]
+    assert "−1.45" in lines["A11"]
 
 
 @pytest.mark.parametrize(("seeds", "setting"), [(0, NARROW_NETS), (1, OWN_SETTING)])

@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import json
+import math
 import os
 import re
 import shlex
@@ -13,7 +14,9 @@ from html import escape, unescape
 from html.parser import HTMLParser
 from pathlib import Path
 
+import numpy as np
 import pytest
+import scipy
 
 import flow
 from fakes import SMALL, fake_sources
@@ -24,7 +27,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning.plan import Plan
 from unlocked.report import html as report
 from unlocked.report import templates
-from unlocked.report.evidence import list_scales
+from unlocked.report.evidence import OWN_SETTING
 from unlocked.report.sources import Sources, describe_item
 from unlocked.store import record
 
@@ -84,36 +87,87 @@ def test_every_item_is_there_and_every_link_has_a_target(sources: Sources, read:
 def test_the_page_begins_with_the_papers_own_setting(read: Reader) -> None:
     assert read.values("id", "section")[:2] == ["accuracies", "verdicts"]
     assert {paper.address for paper in PAPERS.values()} <= {*read.values("href", "a")}
-    assert re.findall(r"(\d+) of (\d+) accuracies", read.text) == [("48", "48"), ("458", "462")]
+    assert re.findall(r"(\d+) of (\d+) accuracies", read.text) == [("45", "48"), ("456", "462")]
 
 
 def test_a_claim_and_the_cells_that_decide_it_link_both_ways(page: str) -> None:
-    values = dict(re.findall(r'(?s)<details id="(\w+_\d+-[^"]*)">(.*?)</details>', page))
+    values = dict(re.findall(r'(?s)<details id="(\w+_\d+-[^"]*)" data-title(.*?)</details>', page))
     back = {(claim, name) for name, text in values.items() for claim in re.findall(r'href="#(claim-\w+)"', text)}
     claims = re.findall(r' id="(claim-\w+)"', page)
-    forth = {(claim, name) for claim in claims for name in re.findall(r'href="#(\w+-[\d.-]+)"', section(page, claim))}
+    deciding = {claim: re.sub(r"(?s), not used</small>.*?</details>", "", section(page, claim)) for claim in claims}
+    forth = {
+        (claim, name) for claim in claims for name in re.findall(r'"#([\w.-]+)" class="published"', deciding[claim])
+    }
     assert ("claim-B4", "forward_gradient_table_8-78.5-0.3") in forth
-    assert forth == back
+    assert forth <= back  # two tables may print the same experiment
 
 
-def test_each_label_has_the_epochs_of_the_records(page: str, sources: Sources) -> None:
-    scales = {one.plan.scale.name: one for one in list_scales(sources)}
-    checked = 0
-    for name in scales["paper"].plan.items:
-        label = re.search(r"<small>(.*?)</small>", entry := section(page, name))
-        if not (label and "epoch" in label[1]):
-            continue
-        shown = scales[re.search(r"Scale: (\w+)", entry)[1]]
-        item = shown.plan.items[name]
-        records = shown.load_records(item.possible_runs)
-        finished = {f"{one.run['optim.epochs']:g}" for one in records if one.run.network}
-        stated = re.search(r", ((?:[\d.]+(?:, | and )?)+) epochs", label[1])
-        assert {*re.findall(r"[\d.]+", stated[1] if stated else "")} == finished, name
-        if begun := shown.load_unfinished(item.possible_runs if item.config.over_time else ()):
-            furthest = max(one.summary["counts"]["gradients"] * one.run["optim.batch_size"] for one in begun) / 50_000
-            assert float(re.search(r"up to epoch ([\d.]+)", label[1])[1]) == pytest.approx(furthest, rel=0.01), name
-        checked += 1
-    assert checked > 25
+def read_rows(markup: str) -> list[list[str]]:
+    """Return the texts in the rows of a table, without its head."""
+    rows = re.findall(r"(?s)<tr[^>]*>(.*?)</tr>", markup)[1:]
+    cells = (re.findall(r"(?s)<t[hd][^>]*>(.*?)</t[hd]>", row) for row in rows)
+    return [[unescape(re.sub(r"<.*?>", "", cell)).replace("−", "-").strip() for cell in row] for row in cells]
+
+
+def read_numbers(text: str) -> list[float]:
+    return [float(number) for number in re.findall(r"-?\d[\d.]*(?:e-?\d+)?", text)]
+
+
+def recompute_effect(rows: list[list[str]], statistic: str, is_borrowed: bool) -> list[float]:
+    """Return the effect of some observations, and the ends of its interval if it has one, by docs/verdicts.md."""
+    values = np.array([[float(text) for text in row[2 : min(4, len(row) - 2)]] for row in rows])
+    scaled = values if statistic == "mean" else np.log(values)
+    effects = scaled[:, 0] - scaled[:, 1:].sum(1)
+    groups = np.array([int(row[-2]) for row in rows])
+    effect, count = effects.mean(), groups.max()
+    if "slope" in statistic:
+        fit = scipy.stats.linregress(np.log([read_numbers(row[0])[0] for row in rows]), effects)
+        effect, reach = fit.slope, fit.stderr * scipy.stats.t.ppf(0.975, len(rows) - 2)
+    elif is_borrowed:
+        deviations = [float(text) for row in rows for text in re.findall(r"± ([\d.]+)", row[-1])]
+        repeats = 3 if "table 4" in rows[0][-1] else 4
+        reach = math.hypot(*deviations) / len(rows) * scipy.stats.t.ppf(0.975, repeats - 1)
+    elif count >= 3:
+        error = math.hypot(*np.bincount(groups, effects - effect)) * math.sqrt(count / (count - 1)) / len(rows)
+        reach = error * scipy.stats.t.ppf(0.975, count - 1)
+    else:
+        reach = math.nan
+    numbers = [number for number in (effect, effect - reach, effect + reach) if not math.isnan(number)]
+    return [*np.exp(numbers)] if statistic == "geometric mean" else numbers
+
+
+def test_every_effect_follows_from_the_numbers_on_the_page(page: str, sources: Sources) -> None:
+    with_effect = set()
+    for name in sources.plan.claims:
+        entry = section(page, f"claim-{name}")
+        for place, (_, _, shown, pairs, *_) in enumerate(read_rows(entry.partition("</table>")[0]), 1):
+            if shown == "–":
+                continue
+            table = entry.partition(f'id="observations-{name}-{place}"')[2].partition("</table>")[0]
+            *rows, (statistic, _, below) = read_rows(table)
+            assert below == shown
+            assert pairs in ("–", str(len(rows)))
+            recomputed = recompute_effect(rows, statistic, "borrowed" in shown)
+            rounding = 0.005 if "accuracy" in table.partition("</summary>")[0] else 1e-4
+            assert recomputed == pytest.approx(read_numbers(shown), rel=0.005, abs=rounding), (name, place)
+            with_effect.add(name)
+    assert with_effect == {*sources.plan.claims} - {"B14"}  # which has no runs
+
+
+def test_the_conditions_of_a_run_stand_beside_its_value_and_its_observation(page: str) -> None:
+    value = page.partition('id="forward_gradient_table_3-92.0')[2].partition("</li>")[0]
+    observation = page.partition('id="observations-A7-1"')[2].partition("</details>")[0]
+    assert all("bfloat16" in text and "torch 2.11" in text for text in (value, observation))
+
+
+def test_a_label_names_what_differs_from_the_paper(page: str) -> None:
+    def read_label(name: str) -> str:
+        return unescape(re.findall(r"<small>(.*?)</small>", section(page, name))[0])
+
+    assert read_label("forward_gradient_table_8") == OWN_SETTING
+    assert read_label("acid_small_images").endswith(": CIFAR-10 (8×8), width 1/8")
+    assert read_label("forward_gradient_figure_8").endswith("unfinished runs up to epoch 1 of 100")
+    assert "Poisson" in page.partition('id="acid_table_4-93.08')[2].partition("</details>")[0]
 
 
 @pytest.mark.slow
@@ -135,26 +189,24 @@ def test_a_command_of_the_page_fills_its_cell(tmp_path: Path, monkeypatch: pytes
     assert read_cell().startswith(f"{100 * accuracy:.1f} ")
 
 
-def test_claims_and_their_evidence_link_both_ways(page: str, read: Reader) -> None:
-    names = [name for name in read.values("id", "details") if re.fullmatch(r"claim-\w+|\w+_\w+", name)]
-    links = {name: re.findall(r'href="#(claim-\w+|\w+_\w+)"', section(page, name)) for name in names}
-    forth = {(name, item) for name in links if name.startswith("claim-") for item in links[name]}
-    back = {(claim, name) for name in links for claim in links[name] if claim.startswith("claim-")}
-    assert ("claim-A7", "acid_small_images") in forth
-    assert forth == back
+def test_links_to_other_runs_are_marked(page: str) -> None:
+    used, unused = re.findall(r'<p class="links">(.*)</p>', section(page, "claim-A2"))
+    assert re.findall(r'href="#(.*?)"', used) == ["acid_small_images-0"]
+    assert "#acid_figure_1-0" in unused
+    assert re.search(r'Not used[^<]*<a href="#claim-A2"', section(page, "acid_figure_1"))
 
 
 def test_the_nearest_setup_comes_first_and_the_users_is_open(page: str) -> None:
-    assert re.findall(r"Scale: (\w+)", section(page, "forward_gradient_table_8")) == ["paper", "photographs"]
+    assert re.findall(r'data-scale="(\w+)"', section(page, "forward_gradient_table_8")) == ["paper", "photographs"]
     table = section(page, "acid_table_4")
-    assert re.findall(r"Scale: (\w+)", table) == ["photographs", "quick"]
-    assert "two &amp; more" in table.partition('<details class="more" open>')[2]
+    assert re.findall(r'data-scale="(\w+)"', table) == ["paper", "photographs", "quick"]
+    assert "two &amp; more" in table.partition('class="more" open>')[2]
 
 
 def test_a_published_value_leads_to_ours_with_size_cost_and_command(page: str) -> None:
     assert '<a class="published" href="#forward_gradient_table_8-78.5-0.3">78.5 ± 0.3</a>' in page
     entry = Reader("<p " + page.partition('id="forward_gradient_table_8-78.5-0.3"')[2].partition("</li>")[0]).text
-    for text in ("83.3", "100 epochs, 1 seed", " hours)", "scale=paper cells=", "width=0.5", "seed=0' again=true"):
+    for text in ("83.3", "1 seed", OWN_SETTING, " hours)", "scale=paper cells=", "width=0.5", "seed=0' again=true"):
         assert text in entry
 
 
@@ -167,7 +219,6 @@ def test_the_papers_items_come_in_order_before_ours(sources: Sources, read: Read
 
 
 def test_no_table_has_an_error_message(page: str) -> None:
-    """The fake verdicts have one, as the reason of a part that was not run."""
     assert not re.search(r"no record of|must be one of|\{&#39;|\bnan\b", Reader(page).text)
 
 

@@ -62,7 +62,7 @@ def test_one_mean_everywhere(sources, page, name, row, column):
 
 def read_verdicts(markdown):
     """Return sentence, verdict and size by claim, from the tables in a text."""
-    rows = re.findall(r"^\|\*\*(\w+)\*\* (.*)\|\**(.*?)\**\|(.*)\|$", markdown, re.MULTILINE)
+    rows = re.findall(r"^\|\*\*(\w+)\*\* (.*)\|\**(.*?)\**\|(.*)\|.*\|$", markdown, re.MULTILINE)
     return {name: tuple(rest) for name, *rest in rows}
 
 

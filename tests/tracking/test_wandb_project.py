@@ -224,7 +224,7 @@ def test_a_project_whose_runs_were_all_deleted(three, monkeypatch, tmp_path):
         reports.upload(three)
     assert {*server.runs} == second
     assert len(second) == 4
-    assert server.runs["summary2-quick"]["summary"]["verdict/A1"] == "supported"
+    assert server.runs["summary2-quick"]["summary"]["verdict/B1"] == "reproduced"
 
 
 @pytest.mark.long

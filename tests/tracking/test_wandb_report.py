@@ -26,6 +26,7 @@ from unlocked.errors import DataError, SettingError
 from unlocked.papers import PAPERS
 from unlocked.planning.plan import Item, Plan
 from unlocked.planning.schema import PANELS
+from unlocked.report.evidence import gather_evidence, list_scales
 from unlocked.report.sources import Sources, describe_item
 from unlocked.store import archive
 from unlocked.store.integrity import folder_of
@@ -243,7 +244,7 @@ def test_upload(
         said = capsys.readouterr()
         assert "uploading to team/unlocked: 3 runs" in said.out
         summed = server.runs.pop("summary-quick")
-        assert summed["summary"]["verdict/A1"] == "supported"
+        assert summed["summary"]["verdict/B1"] == "reproduced"
         names = {few.records[0].run.id, few.records[1].run.id, *(one.run.id for one in few.finished)}
         assert {own["displayName"] for own in server.runs.values()} == names
         assert len(names) == len(server.runs) == 3
@@ -284,7 +285,8 @@ def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
     """W&B reads from the offline run a picture or table per built item, the files as an artifact, and the verdicts."""
     own = Sources(sources.plan, tmp_path, shutil.copytree(sources.figures, tmp_path / "figures"))
     shutil.move(own.figures / "quick" / "acid", own.figures / "partial" / "quick" / "acid")  # both folders count
-    summary_run.send(own, {"entity": "", "project": "unlocked"}, "offline")
+    evidence = gather_evidence(list_scales(own))
+    summary_run.send(own, evidence, {"entity": "", "project": "unlocked"}, "offline")
     (path,) = tmp_path.rglob("*.wandb")
     line = [LEET, "leet", "inspect", "--json", path]
     done = subprocess.run(line, capture_output=True, text=True, check=True, timeout=60)
@@ -296,8 +298,9 @@ def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
     (results,) = [own for own in artifacts if own["type"] == "results"]
     assert results["name"] == "results-quick"
     paths = {file["path"] for file in results["manifest"]["contents"]}
-    assert {"acid/figure_1.pdf", "acid/table_4.tex", "claims/verdicts.csv"} <= paths
-    verdicts = {"verdict/A1": "supported", "verdict/B1": "supported in part"}
+    assert {"acid/figure_1.pdf", "acid/table_4.tex"} <= paths
+    verdicts = {f"verdict/{name}": finding.verdict for name, finding in evidence.findings.items()}
+    assert verdicts["verdict/A2"] == "inconclusive"  # not that of the scale
     assert verdicts in [entry["summary"]["update"] for entry in entries if entry["type"] == "summary"]
 
 

@@ -1,33 +1,53 @@
 "use strict";
-// Unfolds what a link or the printer needs, and searches claims, tables and figures. Scrolling is left to the browser,
-// so that Back returns to the place.
+// Unfolds what a link or the printer needs, keeps the place for Back, and searches claims, tables, figures and values.
 const MOST_HITS = 8;
 const box = document.getElementById("search");
 const hitList = document.getElementById("found");
 const entries = [...document.querySelectorAll("[data-title]")];
+const places = [...document.querySelectorAll("main :is(h1, h2, p, summary, tr, li, img)")];
 
 function unfold(hash) {
-  let part = document.getElementById(decodeURIComponent(hash.slice(1)));
+  let part = document.getElementById(hash.slice(1));
   for (; part; part = part.parentElement) if (part.localName === "details") part.open = true;
 }
 
-function simplify(text) {
-  return text
-    .normalize("NFKC") // A²CiD² becomes A2CiD2
-    .toLowerCase()
-    .replaceAll("_", " ")
-    .replace(/\bfig\b\.?/g, "figure ")
-    .replace(/\btab\b\.?/g, "table ")
-    .replaceAll("a2cid2", "acid");
+// The browser restores a distance from the page's top, which is wrong once something above has been unfolded.
+function keepPlace() {
+  const place = places.findIndex(part => part.checkVisibility() && part.getBoundingClientRect().bottom > 0);
+  history.replaceState({ place, top: places[place].getBoundingClientRect().top }, "");
 }
 
-// The whole phrase in the title counts most, then its single words. An entry that lacks a word is no hit.
-function score(entry, words) {
-  const title = ` ${simplify(entry.dataset.title).replace(/[,:]/g, "")} `;
+function returnToPlace() {
+  scrollBy(0, places[history.state.place].getBoundingClientRect().top - history.state.top);
+  history.replaceState(null, "");
+}
+
+// Returns the words of a text, with a space before and after each.
+function simplify(text) {
+  const words = text
+    .normalize("NFKC") // A²CiD² becomes A2CiD2
+    .toLowerCase()
+    .replaceAll("a2cid2", "acid")
+    .replace(/[_,:;()]|\.(?!\d)/g, " ")
+    .replace(/\bfig(ure)?\.?(?![a-z])/g, "figure ")
+    .replace(/\btab(le)?\.?(?![a-z])/g, "table ");
+  return ` ${words} `.replace(/\s+/g, " ");
+}
+
+// The phrase counts most in the title, then in the text, then single words in the title. All words have to occur.
+// The name of a verdict finds the claims that have it. A published value is found by its number alone.
+function score(entry, phrase) {
+  const words = phrase.trim().split(" ");
+  const title = simplify(entry.dataset.title);
+  if (box.dataset.verdicts.split(",").includes(phrase.trim())) return Number(entry.dataset.verdict === phrase.trim());
+  if (entry.dataset.value) {
+    if (!words.includes(entry.dataset.value) || !words.every(word => title.includes(` ${word} `))) return 0;
+    return title.includes(" full size ") ? 2000 : 1000;
+  }
   const text = title + simplify(`${entry.id} ${entry.textContent}`);
   if (!words.every(word => text.includes(word))) return 0;
-  const phrase = title.includes(` ${words.join(" ")} `) ? words.length : 0;
-  return 1 + phrase + words.filter(word => title.includes(` ${word} `)).length;
+  const inTitle = words.filter(word => title.includes(` ${word} `)).length;
+  return 1 + 100 * title.includes(phrase) + 10 * text.includes(phrase) + inTitle;
 }
 
 function makeLine(content) {
@@ -37,11 +57,10 @@ function makeLine(content) {
 }
 
 function search() {
-  const words = simplify(box.value).split(/\s+/).filter(Boolean);
-  if (!words.length) return hitList.replaceChildren();
-  const scored = entries.map(entry => ({ entry, points: score(entry, words) }));
-  const best = Math.max(1, ...scored.map(hit => hit.points));
-  const hits = scored.filter(hit => hit.points === best);
+  const phrase = simplify(box.value);
+  if (!phrase.trim()) return hitList.replaceChildren();
+  const scored = entries.map(entry => ({ entry, points: score(entry, phrase) }));
+  const hits = scored.filter(hit => hit.points).sort((first, second) => second.points - first.points);
   const lines = hits.slice(0, MOST_HITS).map(({ entry }) =>
     Object.assign(document.createElement("a"), { href: `#${entry.id}`, textContent: entry.dataset.title }));
   if (!hits.length) lines.push("No matches");
@@ -64,18 +83,22 @@ box.parentElement.addEventListener("keydown", event => {
   hitList.replaceChildren();
   box.focus({ preventScroll: true });
 });
+box.parentElement.addEventListener("focusout", event => {
+  if (event.relatedTarget && !box.parentElement.contains(event.relatedTarget)) hitList.replaceChildren();
+});
 box.addEventListener("input", search);
 box.addEventListener("keydown", event => {
   if (event.key === "Enter") hitList.querySelector("a")?.click();
 });
 document.addEventListener("click", event => {
   const link = event.target.closest("a[href^='#']");
+  if (link && link.hash !== location.hash) keepPlace();
   if (link) unfold(link.hash);
   if (event.target !== box) hitList.replaceChildren();
 });
-addEventListener("hashchange", () => unfold(location.hash));
+addEventListener("hashchange", () => (history.state ? returnToPlace() : unfold(location.hash)));
 addEventListener("beforeprint", () => {
-  const folded = entries.filter(entry => !entry.open);
+  const folded = entries.filter(entry => !entry.open && !entry.dataset.value);
   folded.forEach(entry => (entry.open = true));
   addEventListener("afterprint", () => folded.forEach(entry => (entry.open = false)), { once: true });
 });

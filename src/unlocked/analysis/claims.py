@@ -1,7 +1,7 @@
 """Judges the papers' claims, which `configs/claims.yaml` defines: effect, interval and verdict for each part.
 
-A part is supported if its whole interval lies in the claimed range, and not supported if it lies wholly outside.
-Without an interval it is not tested. docs/verdicts.md has the rule in full.
+A part is reproduced if its whole interval lies in the claimed range, and not reproduced if it lies wholly outside.
+docs/verdicts.md has the rule in full. `report/evidence.py` chooses the runs that give a claim its verdict.
 """
 
 import functools
@@ -15,8 +15,9 @@ from typing import Any
 import pandas as pd
 
 from unlocked.analysis import comparisons, computed
-from unlocked.analysis.comparisons import Observation, average, compare_cells, read_printed
-from unlocked.analysis.inference import Effect
+from unlocked.analysis.accuracy import NOT_JUDGED
+from unlocked.analysis.comparisons import Observation, average, compare_cells, number_groups, read_printed
+from unlocked.analysis.inference import FEWEST, Effect
 from unlocked.errors import DataError
 from unlocked.items.frames import Frames
 from unlocked.items.table import NONE, PUBLISHED, Table
@@ -24,41 +25,48 @@ from unlocked.planning.differences import list_differences
 from unlocked.planning.plan import Claim
 from unlocked.planning.schema import Pair, Part
 
-SUPPORTED = "supported"
-NOT_SUPPORTED = "not supported"
+REPRODUCED = "reproduced"
+NOT_REPRODUCED = "not reproduced"
 INCONCLUSIVE = "inconclusive"
-NOT_TESTED = "not tested"
-IN_PART = "supported in part"  # a claim whose other parts are not tested
-MIXED = "mixed"  # the paper's own numbers support a part on some of its data sets
-TEXTS = ("id", "paper", "claim", "source", "conditions", "part", "statistic", "unit", "verdict", "claim_verdict")
+TOO_FEW = "too few runs"
+COMPUTED = "only computed or simulated"
+IN_PART = "reproduced in part"  # a claim whose other parts have too few runs
+VERDICTS = (NOT_REPRODUCED, INCONCLUSIVE, NOT_JUDGED, TOO_FEW, IN_PART, COMPUTED, REPRODUCED)  # the worst first
+HOLDS, MIXED, FAILS = "holds", "mixed", "fails"  # a part in the paper's own numbers: on all, some or no data sets
+TEXTS = ("id", "paper", "claim", "source", "conditions", "part", "statistic", "unit", "verdict")
 NUMBERS = ("above", "below", "effect", "low", "high", "pairs", "n", "printed_same")
 PRINTED = ("printed_effect", "printed_pairs", "printed_hold", "printed_verdict", "printed_refusal")
-COLUMNS = (*TEXTS, *NUMBERS, *PRINTED)
-HEADER = ("id", "statement", "effect [95 % interval]", "pairs", "claimed", "verdict", f"cells{PUBLISHED}")
+COLUMNS = (*TEXTS, *NUMBERS, *PRINTED, "observations")
+HEADER = ("id", "statement", "effect [95 % interval]", "pairs", "claimed", "at this scale", f"cells{PUBLISHED}")
+ONE_SCALE = "The parts of each claim, by the runs of this scale alone. `unlocked report` has the claims' verdicts."
+_FORMER_WORDS = {
+    "verdict": {"supported": REPRODUCED, "not supported": NOT_REPRODUCED, "not tested": TOO_FEW},
+    "printed_verdict": {"supported": HOLDS, "not supported": FAILS},
+}
 
 
 def decide_verdict(effect: Effect, part: Part) -> str:
     low, high = part.bounds
     if math.isnan(effect.low):
-        return NOT_TESTED
+        return TOO_FEW
     if low < effect.low and effect.high < high:
-        return SUPPORTED
-    return NOT_SUPPORTED if effect.high < low or high < effect.low else INCONCLUSIVE
+        return COMPUTED if part.computed else REPRODUCED
+    return NOT_REPRODUCED if effect.high < low or high < effect.low else INCONCLUSIVE
 
 
 def combine_verdicts(verdicts: Iterable[str]) -> str:
-    """Return a claim's verdict from those of its parts. One that is not supported is enough."""
+    """Return a claim's verdict from those of its parts. One that is not reproduced is enough."""
     found = {*verdicts}
-    if found == {SUPPORTED, NOT_TESTED}:
+    if found == {REPRODUCED, TOO_FEW}:
         return IN_PART
-    return min(found, key=(NOT_SUPPORTED, INCONCLUSIVE, NOT_TESTED, SUPPORTED).index)
+    return min(found, key=VERDICTS.index)
 
 
 @functools.cache
-def _compute_effect(arguments: str) -> Effect:
+def _compute_observations(arguments: str) -> list[Observation]:
     values = json.loads(arguments)
-    effect: Effect = getattr(computed, values.pop("function"))(**values)
-    return effect
+    observations: list[Observation] = getattr(computed, values.pop("function"))(**values)
+    return observations
 
 
 def _is_as_published(paper: str, observation: Observation, frames: Frames) -> bool:
@@ -66,24 +74,39 @@ def _is_as_published(paper: str, observation: Observation, frames: Frames) -> bo
     return not any(list_differences(paper, cell, frames.runs.loc[run].to_dict()) for cell, run in pairs)
 
 
+def _store_observations(observations: Sequence[Observation]) -> str:
+    """Return observations as JSON. Each is named by its runs, or by what was computed."""
+    rows = [
+        {
+            "case": one.case or " against ".join(map(str, one.runs)),
+            "seed": one.seed,
+            "values": [float(f"{value:.6g}") for value in one.values],
+            "group": group,
+        }
+        for one, group in zip(observations, number_groups(observations), strict=True)
+    ]
+    return json.dumps(rows)
+
+
 def judge_part(
     claim: Claim, name: str, frames: Frames, pairs: Sequence[Pair] | None = None, only_published: bool = False
 ) -> dict[str, Any]:
     """Judge a part of a claim by the runs in `frames`, of its own pairs of cells or of those that stand in for them.
 
-    With `only_published`, runs count only if they are the published experiments. Returns the `COLUMNS` but the
-    claim's verdict, and the `runs` that were compared.
+    With `only_published`, runs count only if they are the published experiments. Returns the `COLUMNS`, and
+    the observations of runs as `compared`.
     """
-    part = claim.parts[name]
-    observed = [] if part.computed else comparisons.observe_runs(part, pairs or claim.pairs[name], frames)
-    as_published = [one for one in observed if _is_as_published(claim.config.paper, one, frames)]
-    has_papers_setting = only_published or len(as_published) == len(observed)
-    observed = as_published if only_published else observed
-    effect = (
-        _compute_effect(json.dumps(part.computed)) if part.computed else average(part, observed, has_papers_setting)
-    )
-    same = compare_cells(part, [observation.pair for observation in observed], read_printed)
-    config = claim.config
+    part, config = claim.parts[name], claim.config
+    if part.computed:
+        compared, observed = [], _compute_observations(json.dumps(part.computed))
+        is_fit = part.unit == "exponent"
+        effect = computed.fit_exponent(observed, part.computed["sizes"]) if is_fit else average(part, observed)
+    else:
+        is_as_published = functools.partial(_is_as_published, config.paper, frames=frames)
+        observed = comparisons.observe_runs(part, pairs or claim.pairs[name], frames)
+        compared = observed = [*filter(is_as_published, observed)] if only_published else observed
+        effect = average(part, observed, only_published or all(map(is_as_published, observed)))
+    same = compare_cells([observation.pair for observation in compared], read_printed)
     return {
         "id": claim.id,
         "paper": config.paper,
@@ -93,17 +116,18 @@ def judge_part(
         "part": name,
         "statistic": part.says,
         "unit": part.unit,
-        "verdict": decide_verdict(effect, part) if claim.is_judged or part.computed else NOT_TESTED,
+        "verdict": decide_verdict(effect, part) if claim.is_judged or part.computed else NOT_JUDGED,
         "above": part.bounds[0],
         "below": part.bounds[1],
         "effect": effect.value,
         "low": effect.low,
         "high": effect.high,
-        "pairs": len(observed),
+        "pairs": len(compared),
         "n": effect.n,
         "printed_same": average(part, same).value,
         **dict(zip(PRINTED, _judge_printed(part, claim.pairs[name]), strict=True)),
-        "runs": tuple(dict.fromkeys(run for observation in observed for run in observation.runs)),
+        "observations": _store_observations(observed),
+        "compared": compared,
     }
 
 
@@ -114,13 +138,13 @@ def _judge_printed(part: Part, pairs: Sequence[Pair]) -> tuple[float, int, int, 
         return part.bounds[0] < round(effect, 9) < part.bounds[1]  # 94.1 - 93.1 is not quite 1
 
     if part.printed is not None:
-        return part.printed, 0, 0, SUPPORTED if holds(part.printed) else NOT_SUPPORTED, ""
-    observations = compare_cells(part, pairs, read_printed)
+        return part.printed, 0, 0, HOLDS if holds(part.printed) else FAILS, ""
+    observations = compare_cells(pairs, read_printed)
     by_data: dict[str, list[Observation]] = {}
     for observation in observations:
         by_data.setdefault(observation.pair[0].settings.get("data.name", ""), []).append(observation)
     held = [holds(average(part, of_data).value) for of_data in by_data.values()]
-    verdict = "" if not held else SUPPORTED if all(held) else MIXED if any(held) else NOT_SUPPORTED
+    verdict = "" if not held else HOLDS if all(held) else MIXED if any(held) else FAILS
     count = sum(holds(average(part, [observation]).value) for observation in observations)
     return average(part, observations).value, len(observations), count, verdict, " ".join(part.refused.split())
 
@@ -128,16 +152,20 @@ def _judge_printed(part: Part, pairs: Sequence[Pair]) -> tuple[float, int, int, 
 def tabulate_verdicts(claims: Mapping[str, Claim], frames: Frames) -> pd.DataFrame:
     """Judge claims by those of their runs that are in `frames`; returns one row per part, with `COLUMNS`."""
     parts = [judge_part(claim, name, frames) for claim in claims.values() for name in claim.parts]
-    rows = pd.DataFrame(parts, columns=list(COLUMNS))
-    return rows.assign(claim_verdict=rows.groupby("id")["verdict"].transform(combine_verdicts))
+    return pd.DataFrame(parts, columns=list(COLUMNS))
 
 
 def read(path: Path) -> pd.DataFrame:
-    """Read the result of `tabulate_verdicts` from its CSV file; returns no rows if the file does not exist."""
-    rows = pd.read_csv(path) if path.is_file() else pd.DataFrame(columns=list(COLUMNS))
+    """Read the result of `tabulate_verdicts` from its CSV file, also one with the former words and no observations."""
+    rows = pd.read_csv(path)
+    if "observations" not in rows:
+        rows = rows.assign(observations="[]")
     if missing := [name for name in COLUMNS if name not in rows]:
         raise DataError(f"{path}: has no column {missing[0]}; build the claims again")
-    return rows[list(COLUMNS)]
+    rows = rows.replace(_FORMER_WORDS)
+    rows.loc[(rows["verdict"] == REPRODUCED) & (rows["pairs"] == 0), "verdict"] = COMPUTED
+    rows.loc[(rows["verdict"] == TOO_FEW) & rows["low"].notna(), "verdict"] = NOT_JUDGED
+    return rows
 
 
 def format_interval(effect: float, low: float = math.nan, high: float = math.nan, edges: Collection[float] = ()) -> str:
@@ -158,19 +186,28 @@ def _format_distinct(value: float, edges: Collection[float]) -> str:
     return next(text for text in texts if float(text) == value or float(text) not in edges)
 
 
+def describe_effect(part: Mapping[str, Any]) -> str:
+    """Format our effect of a judged part, and say if its interval is borrowed from the paper's deviations."""
+    text = format_interval(part["effect"], part["low"], part["high"], (part["above"], part["below"]))
+    return f"{text}, borrowed" if _is_borrowed(part) else text
+
+
+def _is_borrowed(part: Mapping[str, Any]) -> bool:
+    return bool(part["pairs"] and part["n"] < FEWEST and not math.isnan(part["low"]))
+
+
 def describe_part(part: Mapping[str, Any]) -> dict[str, Any]:
     """Return a judged part with texts: our effect (`interval`), the range (`claimed`) and the paper's (`printed`)."""
     low, high = part["above"], part["below"]
     claimed = f"< {high:g}" if math.isinf(low) else f"> {low:g}" if math.isinf(high) else f"{low:g} to {high:g}"
-    pairs = f", {part['printed_hold']} of {part['printed_pairs']} pairs" if part["printed_pairs"] > 1 else ""
-    is_printed = not math.isnan(part["printed_effect"])
+    pairs = f", as claimed in {part['printed_hold']} of {part['printed_pairs']}" if part["printed_pairs"] > 1 else ""
+    failure = {MIXED: "; fails on some data sets", FAILS: "; fails"}.get(part["printed_verdict"], "")
     return {
         **part,
-        "interval": format_interval(part["effect"], part["low"], part["high"], (low, high)),
+        "interval": describe_effect(part),
+        "is_borrowed": _is_borrowed(part),
         "claimed": claimed.replace("-", "−"),
-        "printed": f"{part['printed_verdict']}: {format_interval(part['printed_effect'])}{pairs}"
-        if is_printed
-        else NONE,
+        "printed": f"{format_interval(part['printed_effect'])}{pairs}{failure}",
     }
 
 
@@ -186,7 +223,7 @@ def as_table(rows: pd.DataFrame) -> Table:
     notes = []
     for parts in group_by_claim(rows):
         claim = parts[0]
-        cells.append((claim["id"], claim["claim"], "", "", "", claim["claim_verdict"], ""))
+        cells.append((claim["id"], claim["claim"], "", "", "", "", ""))
         for part in parts:
             ours = part["interval"], str(part["pairs"] or NONE), part["claimed"], part["verdict"]
             cells.append(("", f"· {part['statistic']}", *ours, part["printed"]))
@@ -196,10 +233,10 @@ def as_table(rows: pd.DataFrame) -> Table:
 
 
 def as_text(rows: pd.DataFrame) -> str:
-    """Format verdicts for a terminal: a line with each claim and its verdict, followed by a line per part."""
-    lines = []
+    """Format verdicts for a terminal: a line with each claim, followed by a line per part."""
+    lines = [ONE_SCALE]
     for parts in group_by_claim(rows):
-        lines.append("{id}  {claim_verdict}: {claim}".format(**parts[0]))
+        lines.append("{id}  {claim}".format(**parts[0]))
         template = "      {verdict}: {statistic}: {interval}, pairs: {pairs}, claimed {claimed}; in the paper {printed}"
         lines += [template.format(**part) for part in parts]
     return "\n".join(lines)

@@ -21,36 +21,47 @@ type Values = Mapping[Hashable, tuple[Hashable, float]]  # of a cell by seed, ea
 
 @dataclass(frozen=True)
 class Observation:
-    """The effect in one pair of cells with one seed: a difference, or the logarithm of a ratio."""
+    """What was measured in one pair of cells with one seed."""
 
-    pair: Pair
-    runs: tuple[Hashable, ...]
-    value: float
+    values: tuple[float, ...]  # one for each cell
+    runs: tuple[Hashable, ...]  # that they are from
+    seed: Hashable = None
+    pair: Pair = ()
+    case: str = ""  # in place of a pair: what was computed, e.g. `64 workers`
+
+    def compare(self, part: Part) -> float:
+        """Return the difference of the values, or the logarithm of their ratio. A single value is its own effect."""
+        first, *others = map(math.log if part.unit == "ratio" else float, self.values)
+        return first - sum(others)
 
 
-def compare_cells(part: Part, pairs: Iterable[Pair], read: Callable[[TableCell], Values]) -> list[Observation]:
+def compare_cells(pairs: Iterable[Pair], read: Callable[[TableCell], Values]) -> list[Observation]:
     """Return an observation for each pair and each seed that both of its cells have. The same runs count once."""
-    transform = math.log if part.unit == "ratio" else float
     observations: dict[Hashable, Observation] = {}
     for pair in pairs:
         first, *others = sides = [read(cell) for cell in pair]
         for seed in (seed for seed in first if all(seed in other for other in others)):
             runs, values = zip(*(side[seed] for side in sides), strict=True)
-            effect = transform(values[0]) - sum(map(transform, values[1:]))
             if len({*runs}) == len(runs):  # `set` can give two curves the same run
-                observations.setdefault(runs, Observation(pair, runs, effect))
+                observations.setdefault(runs, Observation(values, runs, seed, pair))
     return [*observations.values()]
 
 
-def average(part: Part, observations: Sequence[Observation], has_papers_setting: bool = False) -> Effect:
-    """Return the mean effect. Observations that share a run are one group, and the interval counts groups.
-
-    With too few groups at the paper's own setting, the interval comes from the deviations that the paper prints.
-    """
+def number_groups(observations: Sequence[Observation]) -> list[int]:
+    """Return the group of each observation, counted from 1. Those that share a run are in one group."""
     shared = nx.utils.UnionFind()
     for observation in observations:
         shared.union(*observation.runs)
-    effect = summarise([one.value for one in observations], [shared[one.runs[0]] for one in observations])
+    numbers: dict[Hashable, int] = {}
+    return [numbers.setdefault(shared[one.runs[0]], len(numbers) + 1) for one in observations]
+
+
+def average(part: Part, observations: Sequence[Observation], has_papers_setting: bool = False) -> Effect:
+    """Return the mean effect, with an interval that counts groups.
+
+    With too few groups at the paper's own setting, the interval is borrowed from the deviations that the paper prints.
+    """
+    effect = summarise([one.compare(part) for one in observations], number_groups(observations))
     if effect.n < FEWEST:
         effect = Effect(effect.value, n=effect.n)
         cells = [cell for observation in observations for cell in observation.pair]
@@ -106,4 +117,4 @@ def observe_runs(part: Part, pairs: Sequence[Pair], frames: Frames) -> list[Obse
     def read(cell: TableCell) -> Values:
         return {seeds[name]: (name, usable[name]) for name in cell.possible if name in usable}
 
-    return compare_cells(part, pairs, read)
+    return compare_cells(pairs, read)

@@ -10,6 +10,7 @@ from matplotlib.patches import Patch
 from matplotlib.ticker import LogLocator
 
 from unlocked.analysis import claims
+from unlocked.analysis.accuracy import NOT_JUDGED
 from unlocked.items import style
 from unlocked.items.context import Context
 from unlocked.items.output import Canvas, drawn_from
@@ -22,10 +23,12 @@ AXIS = {
     "cosine": "cosine, or difference of cosines",
 }  # axis labels by unit, in the order of the panels
 LOOKS = {  # colour and marker of each verdict; either is enough to tell them apart
-    claims.SUPPORTED: (style.GREEN, "o"),
-    claims.NOT_SUPPORTED: (style.RED, "X"),
+    claims.REPRODUCED: (style.GREEN, "o"),
+    claims.NOT_REPRODUCED: (style.RED, "X"),
     claims.INCONCLUSIVE: (style.ORANGE, "D"),
-    claims.NOT_TESTED: ("0.5", "s"),
+    claims.COMPUTED: (style.BLUE, "P"),
+    claims.TOO_FEW: ("0.5", "s"),
+    NOT_JUDGED: ("0.5", "h"),
 }
 DASHED: dict[str, Any] = {"color": "0.35", "linestyle": (0, (2, 1.2)), "linewidth": 0.9}
 MUTED = "0.45"  # the papers' own values
@@ -39,7 +42,7 @@ def judge_claims(context: Context) -> pd.DataFrame:
 
 @drawn_from(judge_claims)
 def verdicts(numbers: pd.DataFrame, _: Context) -> Table:
-    """Return a table of all claims with their verdicts, each followed by its parts with effect and threshold."""
+    """Return a table of all claims, each followed by its parts with effect, threshold and verdict at this scale."""
     return claims.as_table(numbers)
 
 
@@ -53,14 +56,14 @@ def effects(numbers: pd.DataFrame, _: Context) -> Canvas:
     figure, axes = style.new(len(panels), 1, height=height, squeeze=False, height_ratios=ratios)
     for ax, (unit, rows) in zip(axes[:, 0], panels.items(), strict=True):
         draw_panel(ax, rows, unit)
-    _write_beside(axes[0, 0], -1.0, "measured", "published", weight="bold")
+    _write_beside(axes[0, 0], -1.0, "at this scale alone", "published", weight="bold")
     handles: dict[str, Any] = {
         name: Line2D([], [], color=color, marker=marker, markersize=4.5)
         for name, (color, marker) in LOOKS.items()
         if name in set(drawn["verdict"])
     }
     handles |= {"threshold": Line2D([], [], **DASHED), "where the claim lies": Patch(color="0.93")}
-    style.legend_below(figure, list(handles.values()), list(handles), 6)
+    style.legend_below(figure, list(handles.values()), list(handles), 4)
     return figure
 
 
@@ -100,8 +103,7 @@ def draw_row(ax: Axes, y: int, row: Any, span: tuple[float, float]) -> None:
         if leaves:
             ax.plot(edge, y, arrow, color=color, markersize=4, clip_on=False)
     ax.plot(row.effect, y, marker, color=color, markersize=4.5, markeredgecolor="white", markeredgewidth=0.4)
-    ours = claims.format_interval(row.effect, row.low, row.high, (row.above, row.below))
-    _write_beside(ax, y, ours, claims.format_interval(row.printed_effect))
+    _write_beside(ax, y, claims.describe_effect(row._asdict()), claims.format_interval(row.printed_effect))
 
 
 def _write_beside(ax: Axes, y: float, ours: str, theirs: str, **look: Any) -> None:
@@ -109,7 +111,7 @@ def _write_beside(ax: Axes, y: float, ours: str, theirs: str, **look: Any) -> No
     place = {"xy": (1, y), "xycoords": ax.get_yaxis_transform(), "textcoords": "offset points"}
     look |= {"fontsize": 6, "va": "center", "annotation_clip": False, **place}
     ax.annotate(ours, xytext=(6, 0), color="0.2", **look)
-    ax.annotate(theirs, xytext=(74, 0), color=MUTED, style="italic", **look)
+    ax.annotate(theirs, xytext=(94, 0), color=MUTED, style="italic", **look)
 
 
 def find_x_limits(rows: pd.DataFrame, log: bool) -> tuple[float, float]:

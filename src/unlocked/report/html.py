@@ -11,7 +11,6 @@ from typing import Any
 import pandas as pd
 
 from unlocked._utils import paths
-from unlocked._utils.units import plural
 from unlocked.items.cell import TableCell
 from unlocked.items.comparison import NOT_RUN, format_ours
 from unlocked.items.frames import Frames
@@ -22,7 +21,8 @@ from unlocked.planning.selection import Selected
 from unlocked.report import gallery, overview, templates
 from unlocked.report.accuracies import list_accuracy_cells
 from unlocked.report.cells import format_command
-from unlocked.report.evidence import describe_size, gather_evidence, list_scales
+from unlocked.report.evidence import gather_evidence, list_scales
+from unlocked.report.labels import label_runs, label_size
 from unlocked.report.sources import Sources
 
 DOWNLOADS = {"CSV": ".csv", "PDF": ".pdf", "LaTeX": ".tex"}
@@ -30,14 +30,18 @@ LARGEST_DOWNLOAD = 300_000  # bytes; larger files are not embedded in the page
 
 
 def _describe_version(item: Item, sources: Sources, built: dict[str, Any] | None) -> dict[str, Any]:
-    """Return an item as one scale has it, with its size, its files and the command that trains it."""
+    """Return an item as one scale has it, with its label, its files and the command that trains it."""
     stem = sources.find_stem(item)
     files = {label: path for label, suffix in DOWNLOADS.items() if (path := stem.with_suffix(suffix)).is_file()}
-    begun = gallery.find_shown_runs(item, sources)
+    shown = sorted(gallery.find_shown_runs(item, sources))
+    runs = [sources.plan.possible_runs[name] for name in shown]
+    pairs = item.pair_with_cells(runs) if item.config.paper_setting else []
+    label = label_runs(pairs, sources).brief if pairs else label_size(runs, sources)
     return {
         "scale": sources.plan.scale.name,
         "built": built,
-        "size": describe_size(sorted(begun), sources) if begun or not item.possible_runs else NOT_RUN,
+        "runs": shown,
+        "label": label if shown or not item.possible_runs else NOT_RUN,
         "downloads": {label: path for label, path in files.items() if path.stat().st_size <= LARGEST_DOWNLOAD},
         "command": sources.command(item.name, item.runs),
         "time": sources.time_runs(item.runs),
@@ -57,7 +61,7 @@ def _list_versions(name: str, scales: Sequence[Sources], asked_for: Sources) -> 
 
 
 def _measure_cell(cell: TableCell, selection: str, sources: Sources) -> dict[str, Any]:
-    """Return our accuracy for a published cell at one scale, with its size, cost and command."""
+    """Return our accuracy for a published cell at one scale, with its label, cost and command."""
     names = [name for name in cell.possible if name in sources.rows]
     if len({sources.rows[name]["data_checksum"] for name in names}) > 1:  # a mean is of one copy of the images
         names = list(sources.gather(names, only_histories=False)[0].runs.index)
@@ -69,13 +73,16 @@ def _measure_cell(cell: TableCell, selection: str, sources: Sources) -> dict[str
         "diverged": len(names) - len(percents),
     }
     begun = [name for name in cell.possible if name in sources.catalogue.unfinished][:1]
-    size = f"{describe_size(names, sources)}, {plural(len(names), 'seed')}" if names else ""
+    pairs = [(cell, sources.plan.possible_runs[name]) for name in names or begun]
+    label = label_runs(pairs, sources).full if pairs else f"at the scale {sources.plan.scale.name}"
+    finished = names
     accuracy = "no result yet" if begun and not names else format_ours(summary)
     names = names or begun or [cell.possible[0]]
     seeds = ",".join(str(sources.plan.possible_runs[name].seed) for name in names)
     return {
         "accuracy": accuracy,
-        "size": size or (describe_size(begun, sources) if begun else f"at the scale {sources.plan.scale.name}"),
+        "runs": finished,
+        "label": label,
         "command": format_command(sources, f"{selection} seed={seeds}", names, sources.has_packed(names)),
         "time": sources.time_runs(names),
     }

@@ -30,6 +30,11 @@ def pick(row: Sequence[str], places: Sequence[int]) -> list[str]:
     return [row[place] for place in places]
 
 
+def format_measured(value: float, unit: str) -> str:
+    """Format a value of an observation, with enough digits that the effect follows from it."""
+    return (f"{value:.2f}" if unit == "percentage points" else f"{value:.5g}").replace("-", "−")
+
+
 @functools.cache
 def load_template(name: str) -> jinja2.Template:
     environment = jinja2.Environment(
@@ -40,9 +45,9 @@ def load_template(name: str) -> jinja2.Template:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-    filters = (human_time, join_words, plural, claims.format_interval, data_uri, pick)
+    filters = (human_time, join_words, plural, claims.format_interval, format_measured, data_uri, pick)
     environment.filters |= {function.__name__: function for function in filters}
-    environment.globals |= {"papers": PAPERS, "in_clone": IN_CLONE}
+    environment.globals |= {"papers": PAPERS, "in_clone": IN_CLONE, "verdicts": claims.VERDICTS}
     return environment.get_template(name)
 
 

@@ -26,7 +26,7 @@ from unlocked.papers import PAPERS
 from unlocked.planning.plan import Item
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.report import overview
-from unlocked.report.evidence import gather_evidence, list_scales
+from unlocked.report.evidence import EvidenceTable, gather_evidence, list_scales
 from unlocked.report.sources import Sources, describe_item
 from unlocked.report.templates import render_passage
 from unlocked.store.record import Record
@@ -200,11 +200,13 @@ def make_section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     return [*blocks, reports.MarkdownBlock(text=f"Train what is missing, and draw: `{shown['command']}`")]
 
 
-def define_reports(sources: Sources, to: dict[str, str] = NOWHERE) -> dict[str, Any]:
+def define_reports(
+    sources: Sources, to: dict[str, str] = NOWHERE, evidence: EvidenceTable | None = None
+) -> dict[str, Any]:
     """Return the reports, keyed by paper. Without a destination, this needs no server."""
     reports = import_reports_api()
     scale = sources.plan.scale
-    evidence = gather_evidence(list_scales(sources))
+    evidence = evidence or gather_evidence(list_scales(sources))
     by_paper = {}
     for key, paper in PAPERS.items():
         blocks = [
@@ -315,8 +317,9 @@ def upload(sources: Sources) -> list[str]:
         return []
     to = _name_entity(find_destination(sources))
     sync.upload(sources, to)
-    summary_run.send(sources, to)
-    reports = [reuse_report_id(definition, to).save() for definition in define_reports(sources, to).values()]
+    evidence = gather_evidence(list_scales(sources))
+    summary_run.send(sources, evidence, to)
+    reports = [reuse_report_id(definition, to).save() for definition in define_reports(sources, to, evidence).values()]
     saved = [*(reuse_view_id(view).save() for view in list_views(sources, to)), *reports]
     return [_address(page.url, to, wandb.setup().settings.app_url) for page in saved]
 

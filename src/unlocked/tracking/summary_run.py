@@ -8,9 +8,9 @@ from typing import Any, Literal
 lazy import wandb
 
 from unlocked._utils import paths
-from unlocked.analysis import claims
 from unlocked.planning import shipped_files
 from unlocked.report import overview
+from unlocked.report.evidence import EvidenceTable
 from unlocked.report.sources import METRICS, Sources, describe_item
 from unlocked.tracking import sync
 from unlocked.tracking.logger import (
@@ -26,8 +26,10 @@ VALUES = ("status", *METRICS, "wall_seconds", "commit", "conditions")  # results
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
 
 
-def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"] = "online") -> None:
-    """Write the summary run.
+def send(
+    sources: Sources, evidence: EvidenceTable, to: dict[str, str], mode: Literal["online", "offline"] = "online"
+) -> None:
+    """Write the summary run. Its verdicts are those of `evidence`, and so the same at every scale.
 
     A later call updates the run and adds a version of its artifact.
     """
@@ -68,8 +70,7 @@ def send(sources: Sources, to: dict[str, str], mode: Literal["online", "offline"
     for path in sorted({path.relative_to(own) for own in folders for path in own.rglob("*") if path.suffix in KEPT}):
         results.add_file(str(sources.found(scale / path)), name=str(path))
     run.log_artifact(results)
-    judged = claims.read(sources.verdicts).itertuples()
-    run.summary.update({f"verdict/{row.id}": row.claim_verdict for row in judged})
+    run.summary.update({f"verdict/{name}": finding.verdict for name, finding in evidence.findings.items()})
     run.finish()
 
 
