@@ -29,7 +29,7 @@ from torch.nn.parameter import is_lazy
 from unlocked.errors import MachineError, SettingError, choose
 from unlocked.gossip.compression import parse_bits
 from unlocked.gossip.distributed import buffers, start
-from unlocked.gossip.distributed.averaging import Averaging
+from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.client import Client, Result, Sample
 from unlocked.gossip.distributed.edits import total_norm
 from unlocked.gossip.distributed.parameters import ModelVectors, as_real, hash_layout, list_trained
@@ -40,6 +40,7 @@ from unlocked.gossip.distributed.wire import interface_address, join_threads
 VERSION = 2  # format of `state_dict`; states of version 1 have no version number
 IDLE_TIMEOUTS = 30  # for which `average_` waits for a worker that answers but makes no step, e.g. as it evaluates
 _EXIT_SECONDS = 6.0  # for which the end of the process waits for gossip's threads
+_NO_STEP = "has seen no step, though the weights have changed: make updates by gossip.step(update)"
 _UNCLOSED: set[AsyncGossip] = set()
 
 
@@ -337,6 +338,8 @@ class AsyncGossip:
         """
         seconds = IDLE_TIMEOUTS * self.timeout if timeout is None else start.parse_timeout(timeout)
         self._steps.check()
+        if self._service is not None and self._has_missed_all_steps():
+            LOG.warning("rank %d has made no averagings: it %s", self.rank, _NO_STEP)
         self._last_step_time = None
         self._averaging.pause()
         self._steps.accept_change(is_final=True)
@@ -476,10 +479,11 @@ class AsyncGossip:
     def _describe_status(self) -> str:
         if self._service is None:
             return "alone"
+        return self._service.failure or (_NO_STEP if self._has_missed_all_steps() else "runs")
+
+    def _has_missed_all_steps(self) -> bool:
         vectors = self._vectors
-        if not (self._counts["steps"] or vectors.is_stepping or vectors.edits.loads) and vectors.has_moved():
-            return "waits for a step: the weights have changed without one"
-        return self._service.failure or "runs"
+        return not (self._counts["steps"] or vectors.is_stepping or vectors.edits.loads) and vectors.has_moved()
 
     def state_dict(self) -> dict[str, Any]:
         """Return this worker's x, x̃, counters, buffers and outer optimiser's state, to be saved with its model's."""

@@ -5,16 +5,23 @@ ever new weights. Accumulation stays at the same weights, and a sharpness-aware 
 """
 
 import math
+from collections.abc import Callable
 from functools import partial
 
 import torch
 from torch import Tensor
+from torch.utils.hooks import RemovableHandle
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.parameters import ModelVectors
 
 MAX_UPDATES = 8  # between two steps
 _ROUNDING = 1e-6  # as a fraction of a parameter's norm: what may be left when a perturbation is subtracted again
+
+
+def hook_gradient(p: Tensor, hook: Callable[[Tensor], None]) -> RemovableHandle:
+    """Call `hook` for each gradient, also of `autograd.grad`. FSDP calls another kind of hook for its shards."""
+    return p.register_post_accumulate_grad_hook(hook) if hasattr(p, "to_local") else p.register_hook(hook)
 
 
 class UnseenUpdates:
@@ -28,9 +35,7 @@ class UnseenUpdates:
         self._distances: dict[int, list[float]] = {}  # by parameter: from the values that it last received
         trained = [(index, p) for index, p in enumerate(vectors.parameters) if p.requires_grad and p.is_leaf]
         chosen = dict(trained[:: len(trained) // 2 or 1] + trained[-1:])
-        self.hooks = [
-            p.register_post_accumulate_grad_hook(partial(self._on_gradient, index)) for index, p in chosen.items()
-        ]
+        self.hooks = [hook_gradient(p, partial(self._on_gradient, index)) for index, p in chosen.items()]
 
     def end_step(self) -> None:
         self.is_in_step = False
@@ -42,7 +47,7 @@ class UnseenUpdates:
         self._distances.clear()
 
     @torch.compiler.disable
-    def _on_gradient(self, index: int, _parameter: Tensor) -> None:
+    def _on_gradient(self, index: int, _: Tensor) -> None:
         self._gradients += 1
         if self.is_in_step or self._gradients <= self._usual:
             return

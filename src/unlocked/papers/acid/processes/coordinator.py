@@ -84,8 +84,9 @@ class Coordinator:
         """End the run for all workers, and the processes that this one has started."""
         for channel in self.channels.values():
             channel.close()
+        deadline = time.monotonic() + 1.0
         for process in self.processes.values():
-            process.join(1.0)
+            process.join(max(0.0, deadline - time.monotonic()))
             process.kill()
             process.join()
 
