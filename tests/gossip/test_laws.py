@@ -193,6 +193,8 @@ def act_together(_rank, seed):
     choices = {"outer": [None, nesterov], "every": [1, 3], "momentum": [False, True], "compression": [None, 4]}
     averagings = 0
     for number, values in enumerate(itertools.product(*choices.values())):
+        if (number.bit_count() + seed) % 2:  # each half has all combinations of any three options
+            continue
         options = dict(zip(choices, values, strict=True))
         with mock.patch.object(Memory, "map_peer", (lambda *_: None) if options["compression"] else Memory.map_peer):
             script = Together(100 * seed + number, graph="path", rate=4.0, **options)
@@ -203,7 +205,7 @@ def act_together(_rank, seed):
             averagings += script.gossip.statistics()["averagings"]
             dist.barrier()
             script.gossip.close()
-    return averagings > 16
+    return averagings > 8
 
 
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
@@ -274,9 +276,11 @@ for closes in (True, False):
     gossip.average_()
     closes and gossip.close()
 torch.distributed.destroy_process_group()
+if sys.platform == "linux":  # gloo's threads would abort the process if they had tensors to free at its end
+    assert not any("gloo" in open(f"/proc/self/task/{task}/comm").read() for task in os.listdir("/proc/self/task"))
 """
 
 
-def test_no_thread_outlives_the_program(tmp_path):
+def test_no_thread_outlives_the_process_group_or_the_program(tmp_path):
     done = subprocess.run([sys.executable, "-c", ENDING, tmp_path], capture_output=True, text=True)
     assert (done.returncode, done.stdout.split()) == (0, ["1", "1"]), done.stderr

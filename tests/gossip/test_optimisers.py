@@ -179,8 +179,8 @@ def loop():
 
 
 def update_by_hand(loop):
-    loop.backward()
-    loop.model.weight.data -= 0.01 * loop.model.weight.grad
+    (gradient,) = torch.autograd.grad(loop.model.weight.square().sum(), loop.model.weight)
+    loop.model.weight.data -= 0.01 * gradient
 
 
 @pytest.mark.parametrize("steps_before", [0, 3])
