@@ -24,7 +24,14 @@ from torch.nn.parameter import is_lazy
 
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.edits import Change, Edits, total_norm
-from unlocked.gossip.distributed.torch_internals import count_writes, list_registries
+from unlocked.gossip.distributed.torch_internals import (
+    count_writes,
+    foreach_copy_,
+    foreach_norm,
+    foreach_sub_,
+    foreach_zero_,
+    list_registries,
+)
 from unlocked.gossip.distributed.vectors import Vectors, copy_x
 from unlocked.gossip.momentum import Constants, average_, descend_
 
@@ -106,7 +113,7 @@ def hash_layout(parameters: Sequence[Tensor], model: nn.Module) -> str:
 def copy_all(targets: Sequence[Tensor], values: Sequence[Tensor], alike: bool) -> None:
     """Copy each value to its target; in one operation if all are `alike` in dtype and device."""
     if alike:
-        torch.foreach.copy_(targets, values)
+        foreach_copy_(targets, values)
         return
     for target, value in zip(targets, values, strict=True):
         target.copy_(value)
@@ -263,7 +270,7 @@ class ModelVectors(Vectors):
     def _remember(self) -> None:
         """Remember the model's values after a step, so that later edits can be detected."""
         if self.outer is None:  # cheaper than a copy, and enough where edits and steps go the same way
-            self._norms = dict(enumerate(torch.foreach.norm(self.list_values())))
+            self._norms = dict(enumerate(foreach_norm(self.list_values())))
         else:
             copy_all(self._deferred, self.list_values(), self._is_uniform)
 
@@ -271,7 +278,7 @@ class ModelVectors(Vectors):
         """Return a parameter's values after the last step or, if it has changed without a copy, those in `read`."""
         if index in self._norms:
             value = as_real(self.parameters[index])
-            if not torch.equal(self._norms[index], torch.foreach.norm([value])[0]):
+            if not torch.equal(self._norms[index], foreach_norm([value])[0]):
                 return self._read_pieces[index]
             self._deferred[:] = self._deferred or self.pieces(torch.empty_like(self.read))
             self._deferred[index].copy_(value)
@@ -325,7 +332,7 @@ class ModelVectors(Vectors):
             self.mix(partial(self._exchange, flats), self.read)
             self._written = True
         else:
-            torch.foreach.sub_(self._read_pieces, self._gather_values())
+            foreach_sub_(self._read_pieces, self._gather_values())
             if self.outer is not None:
                 if not fresh:
                     self.mix()
@@ -358,9 +365,9 @@ class ModelVectors(Vectors):
         numbers = range(bisect_right(self._starts, start) - 1, bisect_right(self._starts, stop - 1))
         if values := [flats[k][max(0, start - self._starts[k]) : stop - self._starts[k]] for k in numbers]:
             given = read.split([len(value) for value in values])
-            torch.foreach.sub_(given, values)
+            foreach_sub_(given, values)
             self._descend(x, x_tilde, read)
-            torch.foreach.copy_(values, given)
+            foreach_copy_(values, given)
 
     def append_copies(self, vector: Tensor) -> Tensor:
         """Complete a vector of the trained parameters with the optimisers' current copies of them, which come last."""
@@ -427,7 +434,7 @@ class ModelVectors(Vectors):
         for value in (value for state in states.values() for value in state.values()):
             if change.loaded and isinstance(value, Tensor) and value.shape == self.x.shape:
                 pieces = self.pieces(value)
-                torch.foreach.zero_([pieces[k] for k in change.loaded])
+                foreach_zero_([pieces[k] for k in change.loaded])
 
     def accept(self, change: Change) -> None:
         """Follow a change of the model. No averaging may be under way if it includes a load."""
@@ -453,7 +460,7 @@ class ModelVectors(Vectors):
         """Bring copies of x and x_tilde up to date with the model. Return the steps that are left for `outer`."""
         delta = self.read.clone()
         self._apply(change, (*copies, delta))
-        torch.foreach.sub_(self.pieces(delta), self._gather_values())
+        foreach_sub_(self.pieces(delta), self._gather_values())
         delta.neg_()
         for vector in dict.fromkeys(copies):
             if self._only_model_changed():

@@ -6,6 +6,12 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+# `torch.foreach` adds Python to each call, and torch 2.11 lacks it, with which the runs on a GPU were trained.
+foreach_copy_ = torch._foreach_copy_
+foreach_norm = torch._foreach_norm
+foreach_sub_ = torch._foreach_sub_
+foreach_zero_ = torch._foreach_zero_
+
 
 def count_writes(tensors: Iterable[Tensor]) -> int:
     """Return a number that changes with every write to one of the tensors, except through `.data`."""
