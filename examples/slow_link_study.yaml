@@ -6,7 +6,6 @@ settings:
   workers: 8
   data.partition: dirichlet # workers have different digits, so they need each other
   clock.bandwidth: 100000 # bytes per second; the weights have 36 kB
-  wait: true
   optim.epochs: 20
   evaluation.points: 40
 methods:

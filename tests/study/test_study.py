@@ -425,7 +425,7 @@ def on_a_slow_link(tmp_path_factory):
     """The example's rule and two others on a ring of 4, where a gradient takes 0.01 s and the weights 0.3588 s."""
     settings = {"workers": 4, "optim.epochs": 2, "evaluation.points": 2, "clock.bandwidth": 1e5, "clock.latency": 0}
     settings |= {"clock.law": "constant", "clock.gradient_seconds": 0.01}
-    methods = {"ours": {"method": "share", "wait": True}, "all-reduce": {"method": "allreduce"}, "hurried": {}}
+    methods = {"ours": {"method": "share"}, "all-reduce": {"method": "allreduce"}, "hurried": {"wait": False}}
     file = GOSSIP | {
         "methods": methods,
         "tune": {},

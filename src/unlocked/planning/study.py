@@ -261,6 +261,9 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
     def plan_candidate(name: str, method: Run, given: Mapping[str, Any], values: Mapping[str, Any]) -> Candidate:
         with prefixing_errors(f"methods.{name}.tune" if file.get_own_grid(name) else "tune"):
             run = _change_keeping(change, method, values, given)
+        named = {*given, *values}
+        if "clock.bandwidth" in named and "wait" not in named and run.get("pairing") == "availability":
+            run = change(run, {"wait": True})  # else its seconds would not tell what a method sends
         held_out = {"data.validation": file.validation}
         trials = add_runs(change(run, held_out), file.tuning_seeds) if values else ()
         return Candidate(values, trials, add_runs(run, file.seeds))

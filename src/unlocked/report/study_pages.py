@@ -28,6 +28,7 @@ from unlocked.report.study_figures import draw_curves, draw_tuning
 from unlocked.report.study_values import TITLES, format_value, get_title
 from unlocked.settings import flatten
 
+TOLD = ("paper", "scale", "seed", "study", "data.augmentation")  # settings that their table has in words
 GROUPS = {  # of settings, by the first part of their names: the row of the table of settings that has the shared ones
     "data": "data",
     "model": "network",
@@ -69,13 +70,14 @@ def _sort_settings(runs: Sequence[tuple[str, Run]]) -> tuple[dict[str, Any], dic
     for method, run in runs:
         settings = flatten(run.identity() | {"options": parse_options(run.get("options", ()))})
         for key, value in settings.items():
-            if key not in ("paper", "scale", "seed", "study") and value not in (None, *values[key][method]):
+            if key not in TOLD and value not in (None, *values[key][method]):
                 values[key][method].append(value)
     shared: dict[str, Any] = defaultdict(dict)
     own: dict[str, Any] = {method: {} for method, _ in runs}
     for key, by_method in values.items():
         first, *others = by_method.values()
-        if first and (others or len(own) == 1) and all(other == first for other in others):
+        is_common = (others or len(own) == 1) and not key.startswith("options.")
+        if first and is_common and all(other == first for other in others):
             shared[GROUPS.get(key.partition(".")[0], "method")][key] = first
         else:
             for method in filter(by_method.get, by_method):
