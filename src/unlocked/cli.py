@@ -276,7 +276,7 @@ def runs(arguments: argparse.Namespace) -> None:
 
 
 def claims(arguments: argparse.Namespace) -> None:
-    """Judge the papers' claims by the recorded and shipped runs of a scale."""
+    """Judge the parts of the papers' claims by the recorded and shipped runs of one scale."""
     sources = read_sources(arguments, ["claims_verdicts"])
     frames, others = sources.gather([*sources.plan.runs])
     if note := note_copies(frames.runs, others):

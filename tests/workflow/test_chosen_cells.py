@@ -173,7 +173,7 @@ def test_ten_hours_of_a_gpu_give_verdicts_on_the_main_claims(results, pretend):
     main = {name: claim for name, claim in plan.claims.items() if claim.config.main}
     assert {claim.config.paper for claim in main.values()} == {"acid", "forward_gradient"}
     judged = claims.tabulate_verdicts(main, Sources(plan, results, results).frames)
-    assert claims.NOT_TESTED not in {*judged["claim_verdict"]}
+    assert claims.TOO_FEW not in {*judged.groupby("id")["verdict"].agg(claims.combine_verdicts)}
 
 
 def test_hours_keep_their_order_and_go_on(results, pretend):

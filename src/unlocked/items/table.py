@@ -96,7 +96,7 @@ class Table:
         """Return the cells after `escape`, with published values put into `template`, e.g. `*{}*`."""
         return [
             [
-                (template if theirs and cell != NONE else "{}").format(escape(cell))
+                (template if theirs and cell not in ("", NONE) else "{}").format(escape(cell))
                 for cell, theirs in zip(row, self.published, strict=True)
             ]
             for row in self.rows

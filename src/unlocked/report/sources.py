@@ -26,7 +26,7 @@ from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers.run import Run
 from unlocked.planning import shipped_files
-from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.plan import Item, Plan
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import flatten
 from unlocked.store import archive, migrations
@@ -334,10 +334,6 @@ class Sources:
         """Return the planned runs other than those of `records`, by id."""
         excluded = {record.run_id for record in records}
         return {name: run for name, run in self.plan.runs.items() if name not in excluded}
-
-    @property
-    def verdicts(self) -> Path:
-        return self.found(f"{self.plan.scale.name}/{CLAIMS}/verdicts.csv")
 
     def table(self, name: str) -> pd.DataFrame:
         """Read the CSV file of an item; `name` is its path in the scale's folder."""
