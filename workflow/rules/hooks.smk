@@ -40,11 +40,21 @@ def lift_default_rate_limit():
         workflow.scheduler.job_rate_limiter = None
 
 
-def hide_job_list():
-    """Leave the terminal to the progress bar. Snakemake's log file stays complete."""
+def is_brief():
+    return IS_MAIN_SNAKEFILE and SETUP.settings.log == "brief" and not workflow.output_settings.verbose
+
+
+def is_shown(record):
+    """Return whether a line of Snakemake's is shown. Its jobs and resources would bury our lines and the progress bar."""
+    if record.levelno >= logging.WARNING or workflow.dryrun:
+        return True
+    return "progress" not in STATE and getattr(record, "event", None) not in ("run_info", "resources_info")
+
+
+if workflow.is_main_process and is_brief():
     for handler in logging.getLogger("snakemake.logging").handlers:
-        if not isinstance(handler, logging.FileHandler):
-            handler.setLevel(logging.WARNING)
+        if not isinstance(handler, logging.FileHandler):  # the log file stays complete
+            handler.addFilter(is_shown)
 
 
 def start_call():
@@ -57,10 +67,7 @@ def start_call():
     # Snakemake's handler takes a lock, and would wait for ever in the thread that holds it.
     stop = signal.getsignal(signal.SIGTERM)
     signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=pause, args=(stop, *arguments)).start())
-    is_brief = IS_MAIN_SNAKEFILE and SETUP.settings.log == "brief" and not workflow.output_settings.verbose
-    if is_brief:
-        hide_job_list()
-    STATE["progress"] = Progress(get_choice(), SETUP.settings.hours, has_bar=is_brief and sys.stderr.isatty())
+    STATE["progress"] = Progress(get_choice(), SETUP.settings.hours, has_bar=is_brief() and sys.stderr.isatty())
     STATE["progress"].start(Path(".snakemake"))
     os.environ.update(UNLOCKED_FORCED=" ".join(list_forced()), UNLOCKED_STARTED=str(STARTED))
     if PLAN.runtime.get("device") == "cuda" and not is_on_cluster():
