@@ -6,7 +6,7 @@ import pytest
 
 from scales import read_plan
 from unlocked.papers.acid.cluster import CLUSTER
-from unlocked.planning import config, published
+from unlocked.planning import config
 from unlocked.planning.plan import Plan
 from unlocked.planning.sheet import SCALES
 from unlocked.report.sources import FIGURES, read_runs
@@ -111,27 +111,6 @@ def test_the_papers_items_are_shipped_with_their_runs():
     for item in map(plan.item, NUMBERED):
         assert shipped.issuperset(item.runs), item.name
         assert f'"title": "{item.title}"' in item.stem(FIGURES, scale).with_suffix(".json").read_text(encoding="utf-8")
-
-
-# Files of earlier releases
-
-
-def test_added_values_of_removed_tables_are_left_out(tmp_path, monkeypatch):
-    tables = {
-        'table_1,A²CiD²,"ring, n = 64"': None,
-        "table_2,ring,χ₁ (n = 16)": None,
-        'table_3,"all-reduce, equal gradients",n = 4': None,
-        "table_6,all-reduce,virtual minutes": None,
-        "networks,all-reduce,accuracy": None,
-        "table_2,A²CiD²,ring": "table_2",
-        "table_3,all-reduce,n = 4": "table_3",
-        'table_5,"A²CiD², 1 com/∇",n = 16': "table_5",
-        'table_6,"A²CiD², exponential",minutes': "table_6",
-    }
-    lines = [",".join(published.COLUMNS), *(f"{place},1,,a source,yes" for place in tables)]
-    (tmp_path / "acid.csv").write_text("\n".join(lines), encoding="utf-8")
-    monkeypatch.setattr(published, "FOLDER", tmp_path)
-    assert [value["item"] for value in published.read_user_values("acid")] == [*filter(None, tables.values())]
 
 
 def test_the_papers_cells_gossip_as_released_unless_that_is_turned_off():

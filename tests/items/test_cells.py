@@ -156,17 +156,6 @@ def test_published_values_do_not_pass_for_ours(tmp_path):
     assert "Our auxiliary nets have 1/8 of the paper's width" in table.notes[1]
     assert "CIFAR-10 and ImageNet32 are from scikit-learn digits. Cells that differ only in" in table.notes[0]
     assert "Published: Table 3 of Fournier et al." in table.notes[-1]
-    own = {
-        "row": "NTK guess, mlp",
-        "column": "CIFAR-10, weights, ours",  # as earlier releases printed it
-        "value": "1",
-        "deviation": "",
-        "source": "S",
-        "checked": "yes",
-    }
-    changed = published.add_published(table, [own])
-    assert changed.columns == table.columns
-    assert [cell for row, old in zip(changed.rows, table.rows, strict=True) for cell in row if cell not in old] == ["1"]
 
 
 def test_the_paper_agrees_with_itself():

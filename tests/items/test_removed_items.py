@@ -1,18 +1,7 @@
 """Tests that what people stored for removed figures, tables and studies still opens."""
 
-import pytest
-
-from unlocked.errors import RemovedSettingError
-from unlocked.planning import config, migrations
 from unlocked.report.sources import FIGURES, read_runs
 from unlocked.store import archive
-
-
-def test_only_the_names_of_removed_items_are_refused():
-    with pytest.raises(RemovedSettingError, match="acid_ring_curves"):
-        migrations.refuse_removed_item("acid_ring_curves")
-    for paper, removed in migrations.REMOVED_ITEMS.items():
-        assert config.read_yaml(config.CONFIGS / paper / "items.yaml").keys().isdisjoint(removed)
 
 
 def test_packed_runs_of_removed_studies_open_under_their_ids(tmp_path):

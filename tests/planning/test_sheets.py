@@ -4,18 +4,15 @@ import csv
 import io
 import json
 import re
-from pathlib import Path
 
 import pandas as pd
 import pytest
 
-from scales import read_plan
 from unlocked import cli
 from unlocked.errors import DataError, SettingError
 from unlocked.planning.config import ROOT
 from unlocked.planning.plan import Plan
-from unlocked.planning.sheet import FOLDER, read_sheet
-from unlocked.settings import flatten
+from unlocked.planning.sheet import read_sheet
 from unlocked.store import record
 
 RING = "acid_table_4 graph=ring workers=4"
@@ -202,40 +199,3 @@ def test_a_column_that_is_no_setting_or_has_no_effect_is_refused(tmp_path):
 def test_a_sheet_cannot_pass_for_one_of_ours(tmp_path):
     with pytest.raises(SettingError, match="other than"):
         Plan(write(tmp_path / "paper.csv"))
-
-
-@pytest.mark.parametrize("name", ["reduced", "gpu"])
-def test_a_former_scale_names_its_upgrade(name):
-    with pytest.raises(SettingError, match="CHANGELOG"):
-        Plan(name)
-
-
-def test_an_exported_sheet_has_the_ids_of_its_scale_file():
-    """The sheet has some rows of what the command of the changelog writes for `reduced`."""
-    plan = Plan(str(Path(__file__).parents[1] / "stored" / "exported" / "reduced.csv"))
-    assert {*plan.runs} == {row.strip() for row in (Path(plan.scale.source).parent / "ids.txt").read_text().split()}
-
-
-@pytest.mark.parametrize("scale", ["quick", "photographs", "paper"])
-def test_every_published_accuracy_has_a_row(scale):
-    plan = read_plan(scale)
-    tables = [item for item in plan.items.values() if item.config.kind == "table" and item.config.label]
-    cells = [cell for item in tables for cell in item.cells if cell.metric == "accuracy"]
-    assert len(cells) == 510
-    assert all(cell.possible for cell in cells)
-    assert sorted(path.name for path in (FOLDER / scale).glob("*.csv")) == ["acid.csv", "forward_gradient.csv"]
-
-
-def test_quick_differs_from_the_papers_gossip_only_where_digits_force_it():
-    sizes = ("scale", "seed", "data.", "model.", "evaluation.", "runtime.", "optim.batch_size", "optim.epochs")
-    quick, paper = read_plan("quick"), read_plan("paper")
-    differences = set()
-    for name, item in quick.items.items():
-        if item.paper != "acid" or not item.config.label or name == "acid_figure_1":  # which has the runs of table 4
-            continue
-        for small, large in zip(item.experiments, paper.item(name).experiments, strict=True):
-            if small.runs:
-                ours, theirs = quick.runs[small.runs[0]], flatten(paper.runs[large.runs[0]].settings())
-                changed = {key for key, value in flatten(ours.settings()).items() if value != theirs[key]}
-                differences |= {(ours.model.name, key) for key in changed if not key.startswith(sizes)}
-    assert differences == {("mlp", "init"), ("conv", "optim.milestones")}

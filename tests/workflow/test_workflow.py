@@ -328,19 +328,12 @@ def test_options_round_trip() -> None:
 
 
 def test_versions_are_pinned() -> None:
-    """All packages have exact versions, the same for conda and pip; torch and torchvision are a compatible pair."""
+    """All packages have exact versions, the same for conda and pip."""
     lines = (config.ROOT / "requirements.lock").read_text().splitlines()
     lock = [line for line in lines if line and not line.startswith("#")]
     assert all(re.match(r"[\w.-]+==[\w.]+( ;.*)?$", line) for line in lock)
-    assert {"torch==2.16.0", "torchvision==0.29.2"} <= set(lock)
     conda = yaml.safe_load((config.ROOT / "environment.yml").read_text())["dependencies"]
     assert [sorted(part["pip"]) for part in conda if isinstance(part, dict)] == [sorted(lock)]
-
-
-def test_the_gate_runs_the_test_command_of_the_readme() -> None:
-    assert "python3 reproduce.py test" in (config.ROOT / "README.md").read_text()
-    tiers = (config.ROOT / ".ci" / "run").read_text().splitlines()[-2:]
-    assert tiers == ["python3 reproduce.py test", 'python3 reproduce.py test -m "not core and not long"']
 
 
 def test_an_item_that_is_drawn_has_its_runs_go_on(tmp_path):

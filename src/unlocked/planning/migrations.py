@@ -1,4 +1,4 @@
-"""Converts what people wrote for earlier releases: settings and published values.
+"""Converts the settings files of earlier releases.
 
 Every stored file contains the number of its `format`; a file without one has format 1, that of release 0.1.0. Files are
 converted when they are read, and never changed on disk. A format newer than this version's is refused with a message.
@@ -6,12 +6,10 @@ What trainings wrote is converted by `store.migrations`.
 """
 
 import functools
-import re
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Mapping
 from pathlib import Path
 from typing import Any
 
-from unlocked._utils.console import say
 from unlocked.errors import DataError, RemovedSettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -37,34 +35,6 @@ REMOVED_VALUES = {  # removed values of existing settings; one paper still has l
     "optim.schedule": ["large_batch", "step"],
 }
 RENAMED = {("runtime.execution", "one_by_one"): "loop"}  # new names of values, by setting and old name
-# By paper: the figures and tables whose numbers meant something else in formats 1 and 2. They are read as
-# `former_figure_1` and so on, and were removed.
-RENUMBERED = {
-    "acid": ("figure_1", "figure_3", "figure_4", "figure_5", "figure_6", "table_1", "table_2", "table_3", "table_6")
-}
-FORMER = "former_"
-REMOVED_ITEMS = {
-    "acid": (
-        *("doubled_rate", "graphs", "complete_graph", "ring_curves", "larger_setting", "time_scales"),
-        *("graph_constants", "training_time", "larger_setting_statistics", "networks", "conditions", "length"),
-        *("quadratic", "equivalent_rate", "pure_gossip", "exponents", "stragglers", "heterogeneous_data"),
-        *("learning_rate_conditions", "batch_norm", "disagreement", "strength_theory", "stability", "strength"),
-    ),
-    "forward_gradient": (
-        *("taxonomy", "accuracy_8_blocks", "accuracy_16_blocks", "accuracy_imagenet32", "noise", "aligned_auxiliary"),
-        *("auxiliary_cost", "hyperparameters", "alignment", "alignment_same_weights", "learning_curves", "norms"),
-        *("width", "estimator_error", "forward_mode_cost", "batchnorm_coupling"),
-    ),
-}
-# By paper and table: a pattern for `row | column` that only fits the table which had this number before.
-EARLIER_LABELS = {
-    "acid": {
-        "table_1": r", n = \d+$",
-        "table_2": r"χ|averagings$",
-        "table_3": r"equal gradients|spread of|measured",
-        "table_6": r"com/∇|virtual minutes|averagings|communications",
-    }
-}
 
 
 class NewerFormatError(DataError):
@@ -111,39 +81,3 @@ def refuse_removed(kind: type[Run], flat: Mapping[str, Any]) -> None:
             is_removed = value not in (dict(list_fields(kind))[key].rule.allowed() or ())
         if is_removed:
             raise RemovedSettingError(key, value)
-
-
-def is_removed_item(paper: str, name: str) -> bool:
-    """Return whether a figure or table existed in an earlier release, and is gone."""
-    return name in REMOVED_ITEMS.get(paper, ()) or name in [FORMER + number for number in RENUMBERED.get(paper, ())]
-
-
-def refuse_removed_item(name: str) -> None:
-    """Raise `RemovedSettingError` for a target that is gone, e.g. `acid_ring_curves`."""
-    if name == "pilot":
-        raise RemovedSettingError("target", name, "was removed in 0.2.0: a study tunes rates, see docs/studies.md")
-    if any(name == f"{paper}_{item}" for paper, items in REMOVED_ITEMS.items() for item in items):
-        raise RemovedSettingError("item", name)
-
-
-def upgrade_values(path: Path, rows: Iterable[tuple[int, dict[str, str]]]) -> list[tuple[int, dict[str, str]]]:
-    """Convert the numbered rows of `configs/published/<paper>.csv`. One line names those of removed tables."""
-    paper = path.stem
-    upgraded = [(number, _upgrade_value(paper, value)) for number, value in rows]
-    if removed := sorted({value["item"] for _, value in upgraded if is_removed_item(paper, value["item"])}):
-        say(f"{path}: the values for these removed tables no longer have an effect: {', '.join(removed)}")
-    return [(number, value) for number, value in upgraded if value["item"] not in removed]
-
-
-def _upgrade_value(paper: str, value: dict[str, str]) -> dict[str, str]:
-    """Return a published value with today's labels, and with the name of the table that has them.
-
-    Labels once named our data, as in `CIFAR-10 (ours: scikit-learn digits)`, and had `AR-SGD` for all-reduce.
-    """
-    labels = {
-        key: re.sub(r" \(ours: [^)]*\)", "", value[key]).replace("AR-SGD", "all-reduce") for key in ("row", "column")
-    }
-    earlier = EARLIER_LABELS.get(paper, {}).get(value["item"])
-    if earlier and re.search(earlier, " | ".join(labels.values())):
-        return value | {"item": FORMER + value["item"]}
-    return value | labels

@@ -21,7 +21,7 @@ from unlocked.forward_gradient.method import PRECISIONS
 from unlocked.items.cell import TableCell, matches
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import captions, config, migrations, published
+from unlocked.planning import captions, config, published
 from unlocked.planning.config import CONFIGS, list_runtime_names, read_yaml
 from unlocked.planning.differences import define_row
 from unlocked.planning.item import Item as Item
@@ -51,11 +51,6 @@ class Claim:
     @property
     def cells(self) -> list[TableCell]:
         return [cell for pairs in self.pairs.values() for pair in pairs for cell in pair]
-
-
-def _choose_item(name: str, names: Iterable[str]) -> str:
-    migrations.refuse_removed_item(name)
-    return choose("item", name, names)
 
 
 def _has_trainings(entry: Mapping[str, Any]) -> bool:
@@ -104,7 +99,7 @@ class Plan:
         if study:
             file = read_study(study)
             only = [choose("study.like", parse_words(file.like)[0][0], self._entries)]
-        chosen = self._entries.keys() if only is None else {_choose_item(name, self._entries) for name in only}
+        chosen = self._entries.keys() if only is None else {choose("item", name, self._entries) for name in only}
         self.items = {name: self._get_item(name) for name in self._entries if name in chosen}
         if study:
             self.study = plan_study(self, study, file)
@@ -344,7 +339,7 @@ class Plan:
 
     def item(self, name: str) -> Item:
         """Return the item with this name, e.g. `acid_figure_5`."""
-        return self.items[_choose_item(name, self.items)]
+        return self.items[choose("item", name, self.items)]
 
     @functools.cached_property
     def wanted_by(self) -> dict[str, list[Item]]:

@@ -25,7 +25,6 @@ SUFFIXES = (".csv", ".tsv")
 SHEETS = "[!.]*.[ct]sv"  # in a scale's folder
 MOST_ROWS = 100_000
 NO_SETTINGS = ("cells", "seeds", "more_seeds", "remark")  # columns
-UPGRADE = "CHANGELOG.md says how to turn it into a sheet"
 
 
 @dataclass(frozen=True)
@@ -100,11 +99,6 @@ def load_scale(source: str, overrides: Iterable[str] = ()) -> Scale:
             right = f"names its scale, so it needs a name of letters, digits, _ and - other than {', '.join(SCALES)}"
             raise SettingError("scale", source, right)
     else:
-        is_earlier = source in ("reduced", "gpu") or (FOLDER / f"{source}.yaml").is_file()
-        if is_earlier and source not in list_scale_names():
-            raise SettingError("scale", source, f"is a scale of an earlier release: {UPGRADE}")
-        if Path(source).suffix and source not in list_scale_names():
-            raise SettingError("scale", source, "a sheet must end in .csv or .tsv: save it as 'CSV UTF-8'")
         name = choose("scale", source, list_scale_names())
         files = sorted((FOLDER / name).glob(SHEETS))
         about = read_yaml(path) if (path := FOLDER / name / "about.yaml").is_file() else {}

@@ -15,7 +15,6 @@ from unlocked.items.copies import note_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
-from unlocked.planning import published
 from unlocked.planning.differences import complete_experiment
 from unlocked.planning.plan import Item, Plan
 from unlocked.report.pending import MissingRuns, note_conditions, note_restarts, note_unfinished
@@ -89,10 +88,8 @@ def write_item(item: Item, sources: Sources, figures: Path) -> list[Path]:
 
 
 def draw_item(item: Item, context: Context) -> output.Figure | Table:
-    """Draw the figure or make the table. Tables get extra columns with the values that the paper published."""
+    """Draw the figure or make the table."""
     drawn: output.Figure | Table = pkgutil.resolve_name(item.config.build)(context)
-    if isinstance(drawn, Table):
-        return published.add_published(drawn, published.select_user_values(item.paper, item.id))
     return drawn
 
 

@@ -11,7 +11,6 @@ lazy from snakemake.cli import main, parse_args
 from unlocked._utils import paths
 from unlocked.errors import SettingError, StorageError
 from unlocked.planning.config import CONFIGS, read_yaml
-from unlocked.planning.migrations import refuse_removed_item
 from unlocked.workflow.choice import GROUPS, OF_EVERYTHING
 
 USAGE = """unlocked reproduce [TARGET ...] [--config KEY=VALUE ...] [options of Snakemake]
@@ -45,7 +44,6 @@ def complete_arguments(words: Sequence[str]) -> list[str]:
     known = list_targets()
     for target in parsed.targets or ():
         if target.isidentifier() and target not in known:
-            refuse_removed_item(target)
             nearest = ", ".join(difflib.get_close_matches(target, known, cutoff=0.0))
             raise SettingError("target", target, f"does not exist: did you mean {nearest}?")
     if parsed.executor in (None, "local") and not (parsed.cores or parsed.jobs):  # would also limit a cluster's jobs

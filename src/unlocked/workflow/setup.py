@@ -107,8 +107,6 @@ class Setup:
         if item.paper == CLAIMS:
             parts += [claim.config for claim in self.plan.claims.values()]
             parts += map(published.read_cells, PAPERS)
-        if item.config.kind == "table":
-            parts.append(published.digest_values(item.paper, item.id))
         parts += map(read_recipe, PAPERS)
         for name in itertools.chain(*map(self.catalogue.list_precisions, item.possible_runs)):
             if name in trained or (name in self.catalogue.recorded and self.catalogue.is_valid(name)):
@@ -133,8 +131,6 @@ def read_setup(values: Mapping[str, Any]) -> Setup:
             raise SettingError("--config", key, f'is a setting of the scale: --config set="{key}=..."')
         choose("--config", key, known)
     settings = _read_settings({key: value for key, value in values.items() if key not in runtime})
-    for paper in PAPERS:
-        published.read_user_values(paper)
     results = Path(settings.results)
     figures = Path(settings.figures)
     refuse_impossible(results)
