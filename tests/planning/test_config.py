@@ -235,6 +235,7 @@ def test_every_setting_but_the_runtime_is_in_the_id(kind: type[Run]) -> None:
             except SettingError:
                 continue
         is_fixed = len(spec.rule.allowed() or ()) == 1 or (name in FIXED and "quadratic.dimension" in declared)
+        is_fixed |= name == "options" and kind.paper == "forward_gradient"  # no built-in guess or target has any
         is_how = name.startswith("runtime.") and name != "runtime.precision"
         assert bool(changed - {plain}) != (is_fixed or is_how), name
 

@@ -118,7 +118,7 @@ def test_the_tolerance_is_three_times_the_distance_between_seeds(offset, verdict
 
 
 def test_seeds_that_were_added_after_a_miss_do_not_widen_the_tolerance():
-    frames = record.to_frames(curve_check.load_shipped())
+    frames = record.to_frames(curve_check.list_first_epochs())
     planned = frames.where((frames.column("model.name") == "resnet18_8") | (frames.column("seed") == 0))
     assert (
         curve_check.measure_shipped_seeds()

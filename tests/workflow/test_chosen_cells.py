@@ -169,7 +169,7 @@ def test_a_run_that_is_longer_than_the_hours_begins_on_each_core(plan, results):
 def test_ten_hours_of_a_gpu_give_verdicts_on_the_main_claims(results, pretend):
     plan = Plan("paper", runtime={"device": "cuda", "threads": 8})
     for name in choose(plan, results, hours=10).runs:
-        pretend(plan.possible_runs[name])
+        pretend(plan.possible_runs[name], copies="")
     main = {name: claim for name, claim in plan.claims.items() if claim.config.main}
     assert {claim.config.paper for claim in main.values()} == {"acid", "forward_gradient"}
     judged = claims.tabulate_verdicts(main, Sources(plan, results, results).frames)
@@ -290,7 +290,8 @@ def test_tables_are_drawn_without_any_run_of_ones_own(results):
     for item in read_plan("paper").items.values():
         if item.cells and item.runs and item.config.kind == "table":
             table = build.draw_item(item, load_context(item, read_plan("paper"), results))
-            first_cell = r"93\.0" if item.name == "forward_gradient_table_8" else r"not run|epoch \S+ of \d+"
+            shipped = {"forward_gradient_table_3": r"94\.7", "forward_gradient_table_8": r"93\.0"}
+            first_cell = shipped.get(item.name, r"not run|epoch \S+ of \d+")
             assert re.fullmatch(first_cell, table.rows[0][1]), item.name
 
 

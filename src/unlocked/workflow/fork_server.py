@@ -24,6 +24,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from unlocked import revision
+from unlocked.planning.captions import describe_run
 from unlocked.planning.plan import PRELOADED, Plan
 from unlocked.training import allocator
 from unlocked.workflow.fork_client import ADDRESS, RUN_ALONE
@@ -122,7 +123,8 @@ def prepare(words: list[str]) -> None:
     if words[0] == "item":
         build.preload()
     if words[0] == "train":
-        runner.preload(PRELOADED[0].possible_runs[words[words.index("--runs") + 1]])
+        runner.preload(run := PRELOADED[0].possible_runs[words[words.index("--runs") + 1]])
+        describe_run(run)  # reads the published experiments, for the run's notes in W&B
 
 
 def run_job(line: socket.socket, outputs: Sequence[int], act: Callable[[], int], teach: socket.socket) -> None:
