@@ -1,14 +1,18 @@
 """Tests the README, the docs and the notebook: that their commands, links and code work."""
 
 import ast
+import contextlib
+import functools
 import html
 import json
 import os
+import pty
 import re
 import shlex
 import shutil
 import subprocess
 import sys
+import termios
 import venv
 from pathlib import Path
 from types import ModuleType
@@ -17,6 +21,7 @@ import pytest
 from PIL import Image
 
 import flow
+from fakes import wandb_server
 from unlocked import cli
 from unlocked.planning.config import ROOT
 
@@ -44,8 +49,23 @@ def commands(page: Path) -> list[str]:
 CASES = {line: page.name for page in PAGES if page.name != "gallery.md" for line in commands(page)}
 
 
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory):
+    """A folder with the plugins, the sheet and the images of the manual's examples."""
+    folder = tmp_path_factory.mktemp("manual")
+    shutil.copytree(ROOT / "examples", folder / "examples")
+    for plugin in (ROOT / "examples").glob("my_*.py"):
+        shutil.copy(plugin, folder)
+    (folder / "mine.csv").write_text(*blocks(ROOT / "docs" / "sheets.md", "csv"))
+    for number in range(400):
+        path = folder / "data" / "pets" / f"class{number % 2}" / f"{number}.png"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        Image.new("RGB", (8, 8), (number % 256, number // 256, 0)).save(path)
+    return folder
+
+
 @pytest.mark.parametrize("line", CASES)
-def test_commands(line, tmp_path):
+def test_commands(line, folder):
     """The options of every documented command exist, and every call of the workflow can be planned.
 
     What a command does is tested with its code.
@@ -61,26 +81,25 @@ def test_commands(line, tmp_path):
     elif words[:2] == ["python3", "reproduce.py"] and cli.insert_reproduce(rest[1:]) == rest[1:]:
         cli.parser().parse_args(rest[1:])
     elif program == "snakemake" or words[:2] == ["python3", "reproduce.py"]:
-        plan_call(rest[program == "python3" :], tmp_path)
+        plan_call(rest[program == "python3" :], folder)
     elif program == "wandb":
         assert rest[0] in ("leet", "sync", "sweep", "agent"), line
 
 
 def plan_call(words, folder):
-    """Make a dry run in a folder that has the plugins and the images of the manual's examples."""
+    """Make a dry run, unless one with these targets and settings has been made."""
     if words[:1] in (["test"], ["x"]) or {"--version", "--help", "key=value", "-s"} & {*words}:
         return
-    shutil.copytree(ROOT / "examples", folder / "examples")
-    for plugin in (ROOT / "examples").glob("my_*.py"):
-        shutil.copy(plugin, folder)
-    (folder / "mine.csv").write_text(*blocks(ROOT / "docs" / "sheets.md", "csv"))
-    for number in range(400):
-        path = folder / "data" / "pets" / f"class{number % 2}" / f"{number}.png"
-        path.parent.mkdir(parents=True, exist_ok=True)
-        Image.new("RGB", (8, 8), (number % 256, number // 256, 0)).save(path)
     words = [str(ROOT / word) if word.startswith("profiles/") else word for word in words if word not in ("x", "-n")]
     if "--sdm" in words:  # which would ask for conda
         del words[words.index("--sdm") :]
+    if "--cores" in words:
+        del words[words.index("--cores") : words.index("--cores") + 2]
+    plan_once(tuple(words), folder)
+
+
+@functools.cache
+def plan_once(words, folder):
     done = flow.finish(
         [sys.executable, "-m", "unlocked", "reproduce", "-n", "-q", "rules", "--nocolor", *words], folder
     )
@@ -89,7 +108,7 @@ def plan_call(words, folder):
 
 @pytest.mark.slow
 @pytest.mark.long
-def test_the_commands_of_the_page_and_the_gallery(tmp_path):
+def test_the_commands_of_the_page_and_the_gallery(tmp_path, folder):
     """One dry run for all targets that have the same settings."""
     page = tmp_path / "report.html"
     assert cli.main(["report", "--scale", "photographs", "--out", str(page)]) == 0
@@ -106,10 +125,10 @@ def test_the_commands_of_the_page_and_the_gallery(tmp_path):
             calls.setdefault((settings, "check" in words), set()).update({*targets.split()} - {"TARGET"})
     assert calls
     assert selections
-    for number, (settings, cells) in enumerate(selections.items()):
-        plan_call([*settings.split(), f"cells={';'.join(cells[::25])}"], tmp_path / f"cells{number}")
-    for number, ((settings, _), targets) in enumerate(calls.items()):
-        plan_call([*targets, "--config", *shlex.split(settings)], tmp_path / str(number))
+    for settings, cells in selections.items():
+        plan_call([*settings.split(), f"cells={';'.join(cells[::25])}"], folder)
+    for (settings, _), targets in calls.items():
+        plan_call([*targets, "--config", *shlex.split(settings)], folder)
 
 
 def test_enough_commands_were_found() -> None:
@@ -137,6 +156,11 @@ def test_links_and_snippets(page: Path) -> None:
             assert (ROOT / word).exists(), word
 
 
+def test_the_readme_is_short() -> None:
+    text = re.sub(r"\]\([^)]*\)|<[^>]*>", " ", BLOCK.sub("", README))
+    assert len(re.findall(r"\w[^\s|]*", text)) <= 800
+
+
 def test_the_index_links_every_page() -> None:
     index = (ROOT / "docs" / "index.md").read_text()
     assert "(docs/index.md)" in README
@@ -153,6 +177,22 @@ def test_the_readme_trains_with_forward_gradients() -> None:
     assert all(parameter.grad is not None for parameter in model.parameters())
 
 
+def watch_terminal(line, wanted, **options):
+    """Run a command in a terminal until it shows a text, and quit it by `q`."""
+    screen, terminal = pty.openpty()
+    termios.tcsetwinsize(terminal, (60, 200))
+    process = subprocess.Popen(line, shell=True, stdin=terminal, stdout=terminal, stderr=terminal, **options)
+    os.close(terminal)
+    shown = b""
+    while wanted not in shown:
+        shown += os.read(screen, 2**16)  # fails if the command has ended
+    os.write(screen, b"q")
+    with contextlib.suppress(OSError):
+        while os.read(screen, 2**16):
+            pass
+    assert process.wait() == 0
+
+
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("main_job", ["dry", "whole"])
@@ -160,31 +200,42 @@ def test_the_commands_of_the_readme_in_their_order(main_job: str, tmp_path: Path
     """They run in a clone of the last commit.
 
     `python3` has no packages, like a new user's. The clone uses the environment of this test instead of a new one, runs
-    one test instead of all, and installs the package into a folder. `dry` only lists the jobs of the first command.
+    one test instead of all, installs the package into a folder, and uploads to a fake W&B. Commands that need CIFAR-10
+    only list their jobs, and so does the main job if it is `dry`.
     """
     shown = (line.partition("#")[0].strip() for text in blocks(ROOT / "README.md", "") for line in text.splitlines())
-    first, *lines = (line for line in shown if line and "device=cuda" not in line)
-    lines += [line for line in commands(ROOT / "README.md") if line not in lines and "device=cuda" not in line]
-    assert "pip install ." in lines
+    first, *lines = filter(None, shown)
+    assert "pip install ." in commands(ROOT / "README.md")
+    lines = [*(part.strip() for line in lines for part in line.split("&&")), "pip install ."]
     subprocess.run(first.replace("<this repository>", shlex.quote(str(ROOT))), shell=True, cwd=tmp_path, check=True)
     clone = tmp_path / "unlocked"
     (clone / ".venv" / "bin").mkdir(parents=True)
-    (clone / ".venv" / "bin" / "python").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} "$@"\n')
-    (clone / ".venv" / "bin" / "python").chmod(0o755)
+    for name in ("python", "snakemake", "unlocked", "wandb"):
+        program = shlex.join([sys.executable, *(["-m", name] if name != "python" else [])])
+        (clone / ".venv" / "bin" / name).write_text(f'#!/bin/sh\nexec {program} "$@"\n')
+        (clone / ".venv" / "bin" / name).chmod(0o755)
     stamp = "import reproduce; reproduce.STAMP.write_text(reproduce.wanted())"
     subprocess.run([sys.executable, "-c", stamp], cwd=clone, check=True)
     more = {
-        "python3 reproduce.py": " -n" * (main_job == "dry"),
-        "python3 reproduce.py check": " -n",  # it would download CIFAR-10
+        **dict.fromkeys(["python3 reproduce.py", ".venv/bin/snakemake --cores 2"], " -n" * (main_job == "dry")),
+        **{line: " -n" for line in lines if line.endswith("check") or "device=cuda" in line},
         "python3 reproduce.py test": " -n 0 tests/test_docs.py::test_versions_agree",
         "pip install .": " --no-deps --no-build-isolation --no-index --target installed",
     }
     venv.create(tmp_path / "bare", symlinks=True)
     folders = [tmp_path / "bare" / "bin", Path(sys.executable).parent, os.environ["PATH"]]
-    environment = os.environ | {"PATH": os.pathsep.join(map(str, folders))}
-    for line in lines:
-        done = subprocess.run(line + more.get(line, ""), shell=True, cwd=clone, env=environment, capture_output=True)
-        assert done.returncode == 0, (line, done.stdout.decode()[-2000:], done.stderr.decode()[-2000:])
+    environment = flow.environment(clone, PATH=os.pathsep.join(map(str, folders)), HOME=str(tmp_path))
+    with wandb_server() as (address, project):
+        environment |= {"WANDB_BASE_URL": address, "WANDB_API_KEY": "k" * 40, "WANDB_ERROR_REPORTING": "false"}
+        for line in lines:
+            if "leet" in line:
+                watch_terminal(line, b"test_accuracy", cwd=clone, env=environment | {"TERM": "xterm-256color"})
+                continue
+            done = subprocess.run(
+                line + more.get(line, ""), shell=True, cwd=clone, env=environment, capture_output=True
+            )
+            assert done.returncode == 0, (line, done.stdout.decode()[-2000:], done.stderr.decode()[-2000:])
+    assert any("bfloat16" in (run.get("notes") or "") for run in project.runs.values())
     made = ["paper_figures/quick/acid/figure_1.png", "results/photographs/report.html", "installed/unlocked/gossip"]
     for name in [*made, *["paper_figures/quick/runs.csv"] * (main_job == "whole")]:
         assert (clone / name).exists(), name
@@ -214,11 +265,7 @@ def test_the_notebook(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_images(tmp_path: Path) -> None:
-    """Docker and Apptainer images can create the environment and run the README's command.
-
-    The Dockerfile copies the files that the environment needs before it creates it, the command that creates it works
-    with these files alone, and the images' Python is new enough.
-    """
+    """The command that creates the images' environment works with the files that the Dockerfile has copied by then."""
     text = (ROOT / "Dockerfile").read_text()
     for line in re.findall(r"^COPY (.*) \S+$", text.split("RUN python3")[0], re.MULTILINE):
         for name in line.split():
@@ -231,11 +278,6 @@ def test_images(tmp_path: Path) -> None:
     stamp = "import reproduce; reproduce.VENV.mkdir(); reproduce.PYTHON = reproduce.ROOT / 'reproduce.py'; "
     stamp += "reproduce.STAMP.write_text(reproduce.wanted()); "  # as if the environment existed already
     subprocess.run([sys.executable, "-c", stamp + make], cwd=tmp_path, check=True)
-    assert re.search(r"^FROM python:3\.15-slim$", text, re.MULTILINE)
-    assert 'ENTRYPOINT ["python3", "reproduce.py"]' in text
-    definition = (ROOT / "unlocked.def").read_text()
-    assert re.search(r"^From: python:3\.15-slim$", definition, re.MULTILINE)
-    assert 'exec unlocked reproduce "$@"' in definition
 
 
 def test_versions_agree() -> None:

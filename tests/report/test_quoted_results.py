@@ -2,6 +2,7 @@
 
 import html as markup
 import re
+from collections import Counter
 from urllib.parse import unquote
 
 import pytest
@@ -55,7 +56,7 @@ def test_one_mean_everywhere(sources, page, name, row, column):
     assert re.fullmatch(r"\d+\.\d ± \d\.\d", mean)
     assert re.search(rf"\n\|{row}\|.*{mean}<br>", read_page("gallery.md"))
     entry = page.partition(f'id="{name}"')[2].partition('<details class="item"')[0]
-    assert f"<span>{mean}</span>" in entry.partition(f'<th scope="row">{row}</th>')[2].partition("</tr>")[0]
+    assert f"<span>{mean}</span>" in entry.rpartition(f'<th scope="row">{row}</th>')[2].partition("</tr>")[0]
     assert f"<b>{mean}</b>" in entry  # computed from the runs, beside the published value
     assert re.search(rf"\| {row} .* {mean} \|", reports.make_section(item, sources, reports.NOWHERE)[1].text)
 
@@ -67,9 +68,14 @@ def read_verdicts(markdown):
 
 
 def test_one_verdict_everywhere(sources, page, monkeypatch):
-    expected = read_verdicts(README)
+    expected = read_verdicts(read_page("results.md"))
     assert {*expected} == {*sources.plan.claims}
-    assert read_verdicts(read_page("results.md")) == expected
+    for paper, start in ((key, f"|{paper.short}|") for key, paper in PAPERS.items()):
+        counts = Counter(
+            expected[name][1] for name, claim in sources.plan.claims.items() if claim.config.paper == paper
+        )
+        counted = README.partition(start)[2].partition("|\n")[0].rpartition("|")[2]
+        assert {*counted.split(", ")} == {f"{count} {verdict}" for verdict, count in counts.items()}
     monkeypatch.setattr(reports, "make_section", lambda *_: [])  # the curves take seconds
     openings = [report.blocks[1].text for report in reports.define_reports(sources).values()]
     assert read_verdicts("\n".join(openings)) == expected
