@@ -107,6 +107,8 @@ def format_command(sources: Sources, selection: str, runs: Iterable[str] = (), a
     home = Path.cwd() if paths.ROOT == paths.WHEEL_COPY else paths.ROOT  # where the command works
     for key, folder, usual in (("results", sources.results, "results"), ("figures", sources.figures, "paper_figures")):
         settings[key] = "" if folder.resolve() == (home / usual).resolve() else os.path.abspath(folder)
+    if plan.scale.source != plan.scale.name and Path.cwd() != home:  # a sheet's path
+        settings["scale"] = os.path.abspath(plan.scale.source)
     if sources.figures == sources.results / OWN:
         del settings["figures"]
     precisions = {plan.possible_runs[name].get("runtime.precision", "float32") for name in runs}
