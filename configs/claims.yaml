@@ -338,6 +338,7 @@ B13:
     Cosine on fixed batches, mean over the second half of training, and over blocks unless two are compared. In the
     activities it is a mean over samples; small means below 0.5 there, as the paper's curves peak at about 0.08, 0.2 and
     0.7 in three blocks. In the weights it is that of all tensors of a block joined; the paper averages over the tensors.
+    So do our figures, which show three of the blocks: these effects cannot be read from them.
   parts:
     activity:
       says: cosine of local guesses in the activities

@@ -90,7 +90,7 @@ def test_runs_at_the_papers_setting_decide_whatever_they_show(tmp_path, seeds, s
 def test_the_shipped_training_is_the_published_cell_and_misses_it(training):
     assert (training.cell.value, round(training.percent, 1), training.verdict) == ("78.5", 83.3, "missed")
     assert SHIPPED_RUN in training.cell.runs
-    assert not training.copies
+    assert not training.differences
 
 
 def test_a_further_packed_run_gets_a_row_and_a_curve(tmp_path):
@@ -107,8 +107,7 @@ def test_a_further_packed_run_gets_a_row_and_a_curve(tmp_path):
     assert "|*83.5 ± 0.4*|83.7|met|0|0|" in text
     assert "|*93.0 ± 0.4*|93.0|met|0|6|" in text
     assert "|*49.6 ± 0.9*|49.4|met|0|6|" in text
-    published = overview.list_training_points(trainings).query("kind == 'published'")
-    assert {78.5, 49.6} <= {*published["percent"]}
+    assert {"78.5", "49.6"} <= {*overview.list_training_points(trainings)["published"]}
 
 
 def test_a_run_in_bfloat16_stands_beside_the_one_in_float32_and_is_named(tmp_path):
@@ -134,7 +133,8 @@ def test_an_unfinished_run_is_shown_with_its_restarts_and_not_judged(training):
     text = render_passage("accuracies", evidence=EvidenceTable([], {}, [begun]))
     assert "|78.5 at epoch 40 of 100|unfinished|0|2|" in text
     assert "0 met and 0 missed" in text
-    assert overview.list_training_points([begun]).query("kind == 'restart'")["epoch"].tolist() == [1.5, 20]
+    assert begun.record.restarts == [1.5, 20]
+    assert overview.list_training_points([begun]).empty
 
 
 def test_the_shipped_weights_are_those_of_the_shown_run_in_half_precision(training, tmp_path):

@@ -167,7 +167,7 @@ def test_a_label_names_what_differs_from_the_paper(page: str) -> None:
     assert read_label("forward_gradient_table_8") == OWN_SETTING
     assert read_label("acid_small_images").endswith(": CIFAR-10 (8×8), width 1/8")
     assert read_label("forward_gradient_figure_8").endswith("unfinished runs up to epoch 1 of 100")
-    assert "Poisson" in page.partition('id="acid_table_4-93.08')[2].partition("</details>")[0]
+    assert "batch size 16" in page.partition('id="acid_table_4-93.08')[2].partition("</details>")[0]
 
 
 @pytest.mark.slow
@@ -324,7 +324,7 @@ document.querySelector("iframe").onload = event => {
   box.dispatchEvent(new view.KeyboardEvent("keydown", { key: "ArrowDown", bubbles: true }));
   const arrowed = page.activeElement === first;
   first.click();
-  const hits = ["A2CiD2 fig. 3", "missed"].map(words => {
+  const hits = ["A2CiD2 fig. 3", "missed", "table3", "92.0", "too few runs", "not reproduced"].map(words => {
     box.value = words;
     box.dispatchEvent(new view.Event("input"));
     return page.querySelector("#found a")?.getAttribute("href");
@@ -374,7 +374,8 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     found, log = browse(page, width, tmp_path)
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
-    assert found.pop("search") == ["A²CiD², Table 4", True, True, True, "#acid_figure_3", "#accuracies"]
+    hits = ["#acid_figure_3", "#accuracies", "#acid_table_3", "#forward_gradient_table_3-92.0-0.3", "#claim-A11", None]
+    assert found.pop("search") == ["A²CiD², Table 4", True, True, True, *hits]
     assert found == {"hits": 0, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
 

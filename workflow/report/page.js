@@ -1,6 +1,7 @@
 "use strict";
 // Unfolds what a link or the printer needs, keeps the place for Back, and searches claims, tables, figures and values.
 const MOST_HITS = 8;
+const PHRASE = 10; // points for the whole phrase; if an entry has it, those with only its words are left out
 const box = document.getElementById("search");
 const hitList = document.getElementById("found");
 const entries = [...document.querySelectorAll("[data-title]")];
@@ -34,12 +35,16 @@ function simplify(text) {
   return ` ${words} `.replace(/\s+/g, " ");
 }
 
+function isVerdict(phrase) {
+  return box.dataset.verdicts.split(",").includes(phrase.trim());
+}
+
 // The phrase counts most in the title, then in the text, then single words in the title. All words have to occur.
 // The name of a verdict finds the claims that have it. A published value is found by its number alone.
 function score(entry, phrase) {
   const words = phrase.trim().split(" ");
   const title = simplify(entry.dataset.title);
-  if (box.dataset.verdicts.split(",").includes(phrase.trim())) return Number(entry.dataset.verdict === phrase.trim());
+  if (isVerdict(phrase)) return Number(entry.dataset.verdict === phrase.trim());
   if (entry.dataset.value) {
     if (!words.includes(entry.dataset.value) || !words.every(word => title.includes(` ${word} `))) return 0;
     return title.includes(" full size ") ? 2000 : 1000;
@@ -47,7 +52,7 @@ function score(entry, phrase) {
   const text = title + simplify(`${entry.id} ${entry.textContent}`);
   if (!words.every(word => text.includes(word))) return 0;
   const inTitle = words.filter(word => title.includes(` ${word} `)).length;
-  return 1 + 100 * title.includes(phrase) + 10 * text.includes(phrase) + inTitle;
+  return 1 + 10 * PHRASE * title.includes(phrase) + PHRASE * text.includes(phrase) + inTitle;
 }
 
 function makeLine(content) {
@@ -60,10 +65,11 @@ function search() {
   const phrase = simplify(box.value);
   if (!phrase.trim()) return hitList.replaceChildren();
   const scored = entries.map(entry => ({ entry, points: score(entry, phrase) }));
-  const hits = scored.filter(hit => hit.points).sort((first, second) => second.points - first.points);
+  const least = scored.some(hit => hit.points > PHRASE) ? PHRASE : 1;
+  const hits = scored.filter(hit => hit.points >= least).sort((first, second) => second.points - first.points);
   const lines = hits.slice(0, MOST_HITS).map(({ entry }) =>
     Object.assign(document.createElement("a"), { href: `#${entry.id}`, textContent: entry.dataset.title }));
-  if (!hits.length) lines.push("No matches");
+  if (!hits.length) lines.push(isVerdict(phrase) ? "No claim has this verdict" : "No matches");
   if (hits.length > MOST_HITS) lines.push(`${hits.length - MOST_HITS} more`);
   hitList.replaceChildren(...lines.map(makeLine));
 }

@@ -76,10 +76,11 @@ class Comparison:
         """Each observation's `case`, `seed`, `values` and `group`, with its `pair` of cells and its `runs`, if any."""
         rows = [row | {"pair": (), "runs": ()} for row in json.loads(self.part["observations"])]
         compared = self.part["compared"]
-        shared = [{*cell.settings.items()} for one in compared for cell in one.pair[:1]]
-        for row, one in zip(rows, compared, strict=False):
-            varied = (item for item in one.pair[0].settings.items() if any(item not in own for own in shared))
-            row |= {"case": " ".join(f"{key}={value}" for key, value in varied), "pair": one.pair, "runs": one.runs}
+        cases = [one.pair[0].settings for one in compared]
+        for row, one, case in zip(rows, compared, cases, strict=False):
+            varied = {key: value for key, value in case.items() if any(other.get(key) != value for other in cases)}
+            words = (value if isinstance(value, str) else f"{key}={value}" for key, value in varied.items())
+            row |= {"case": ", ".join(words), "pair": one.pair, "runs": one.runs}
         return rows
 
 

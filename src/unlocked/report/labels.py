@@ -1,13 +1,13 @@
 """Labels runs on the HTML page: briefly by how they differ from their published experiments, and in full."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from unlocked._utils.units import format_fraction, join_words, plural
 from unlocked.items.cell import TableCell
 from unlocked.papers.run import Run
 from unlocked.planning.captions import SIZE, describe_data, name_differences
-from unlocked.planning.differences import COPIES, Difference, list_differences
+from unlocked.planning.differences import COPIES, list_differences
 from unlocked.report.sources import Sources
 from unlocked.settings import flatten
 from unlocked.store.checkpoints import count_gradients, describe_progress
@@ -29,13 +29,13 @@ def label_runs(pairs: Sequence[tuple[TableCell, Run]], sources: Sources) -> Labe
     """Return the label of runs, each of which is given with a cell that it stands for."""
     runs = [*{run.id: run for _, run in pairs}.values()]
     settings = {run.id: flatten(run.identity()) | {COPIES: _find_copies(run, sources)} for run in runs}
-    by_pair = [(run, list_differences(run.paper, cell, settings[run.id])) for cell, run in pairs]
+    differences = [one for cell, run in pairs for one in list_differences(run.paper, cell, settings[run.id])]
     state = [*_describe_state(runs, sources)]
-    if not any(differences for _, differences in by_pair):
-        return Label(*["; ".join([OWN_SETTING, *state])] * 2)
-    resized = {name: [run for run, own in by_pair if any(one.setting == name for one in own)] for name in SIZE}
-    size = ", ".join(_describe_size(resized, runs, sources))
-    recipe: list[Difference] = [one for _, own in by_pair for one in own if one.setting not in (*SIZE, COPIES)]
+    if not differences:
+        text = "; ".join([OWN_SETTING, *state])
+        return Label(text, text)
+    size = ", ".join(_describe_size({one.setting for one in differences}, runs, sources))
+    recipe = [one for one in differences if one.setting not in (*SIZE, COPIES)]
     named = name_differences(runs[0].paper, [recipe])
     count = len({one.setting for one in recipe})
     counted = plural(count, "other setting" if size else "setting") if count > MOST_NAMED else named
@@ -47,7 +47,7 @@ def label_size(runs: Sequence[Run], sources: Sources) -> str:
     """Return data, net and length of runs that stand for no published experiment."""
     if not (trained := [run for run in runs if run.network]):
         return "no training"
-    size = ", ".join(_describe_size(dict.fromkeys(SIZE, trained), trained, sources))
+    size = ", ".join(_describe_size(SIZE, trained, sources))
     return "; ".join([size, *_describe_state(trained, sources)])
 
 
@@ -55,17 +55,19 @@ def _find_copies(run: Run, sources: Sources) -> str:
     return str(sources.rows[run.id]["data_copies"]) if run.id in sources.altered else ""
 
 
-def _describe_size(resized: dict[str, list[Run]], runs: Sequence[Run], sources: Sources) -> Iterator[str]:
-    """Yield the words for each setting of `SIZE`, given the runs in which it is to be named."""
-    if on_other_data := [run for name in SIZE if name.startswith("data.") for run in resized[name]]:
-        yield describe_data(on_other_data)
+def _describe_size(named: Collection[str], runs: Sequence[Run], sources: Sources) -> Iterator[str]:
+    """Yield the runs' copies of images, and their values of those settings of `SIZE` that are `named`."""
+    if any(name.startswith("data.") for name in SIZE if name in named):
+        yield describe_data(runs)
     if copies := sorted({_find_copies(run, sources) for run in runs} - {""}):
         yield join_words(copies)
-    if nets := [NETWORKS[run["model.name"]] for run in resized["model.name"]]:
+    if "model.name" in named:
+        nets = (NETWORKS[run["model.name"]] for run in runs)
         yield join_words(dict.fromkeys(net.family or net.title for net in nets))
-    if widths := sorted({run["model.width"] for run in resized["model.width"]}):
-        yield f"width {join_words(map(format_fraction, widths))}"
-    if epochs := sorted({run["optim.epochs"] for run in resized["optim.epochs"]}):
+    if "model.width" in named:
+        yield f"width {join_words(map(format_fraction, sorted({run['model.width'] for run in runs})))}"
+    if "optim.epochs" in named:
+        epochs = sorted({run["optim.epochs"] for run in runs})
         yield f"{join_words(f'{count:g}' for count in epochs)} {'epoch' if epochs == [1] else 'epochs'}"
 
 
