@@ -30,7 +30,7 @@ from torch.nn.functional import cross_entropy
 from torch.profiler import ProfilerActivity, profile
 
 from unlocked.forward_gradient.estimator import Estimate, estimate
-from unlocked.forward_gradient.forward_mode import compute_jvp
+from unlocked.forward_gradient.jvp_rules import compute_jvp
 from unlocked.forward_gradient.memory import peak_bytes
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import frozen_statistics

@@ -123,7 +123,6 @@ def test_one_block_alone_is_only_for_exact_methods() -> None:
 @pytest.mark.parametrize(
     ("options", "setting"),
     [
-        ({"mode": "forward_mode", "measure": True}, "measure"),
         ({"mode": "forward_mode", "precision": "bfloat16"}, "precision"),
         ({"precision": "half"}, "precision"),
         ({"guess_auxiliaries": []}, "guess_auxiliaries"),

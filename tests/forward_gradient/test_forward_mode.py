@@ -17,7 +17,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from forward_gradient.conftest import SPACES, Net, assert_as_reference, assert_same, generator, small_net
 from unlocked.errors import SettingError
-from unlocked.forward_gradient import ForwardGradient, Method, forward_mode, split
+from unlocked.forward_gradient import ForwardGradient, Method, forward_mode, jvp_rules, split
 from unlocked.forward_gradient.jvp_rules import JvpRules
 from unlocked.forward_gradient.memory import peak_bytes
 
@@ -47,7 +47,7 @@ def test_one_coefficient_for_all_tensors_of_a_block(
 ) -> None:
     """Both modes agree with the reference, and forward mode needs only one Jacobian-vector product per block."""
     taken: list[object] = []
-    monkeypatch.setattr(forward_mode, "jvp", lambda *a: taken.append(a) or jvp(*a))
+    monkeypatch.setattr(jvp_rules, "jvp", lambda *a: taken.append(a) or jvp(*a))
     net = small_net()
     found = assert_as_reference(net, Method(target, guess, "weight", per_block=True, mode=mode))
     assert len(taken) == (2 if mode == "forward_mode" else 0)
@@ -154,12 +154,11 @@ def assert_moves_as_torch_says(function: Callable[..., Tensor], values: list[Ten
     def slope(*directions: Tensor) -> tuple[Tensor, Tensor]:
         return jvp(moved, tuple(values[k] for k in moving), directions)
 
-    with torch.no_grad():
-        wanted = vmap(slope)(*along)
-        with Calls() as calls, JvpRules():
-            torch.testing.assert_close(slope(*(one[0] for one in along)), tuple(one[0] for one in wanted))
-        with JvpRules():
-            torch.testing.assert_close(vmap(slope)(*along), wanted)
+    wanted = vmap(slope)(*along)
+    with Calls() as calls, JvpRules():
+        torch.testing.assert_close(slope(*(one[0] for one in along)), tuple(one[0] for one in wanted))
+    with JvpRules():
+        torch.testing.assert_close(vmap(slope)(*along), wanted)
     return calls
 
 
@@ -215,7 +214,7 @@ def test_a_batch_of_ignored_labels_has_no_slope():
     def losses(logits):
         return forward_mode.compute_sample_losses(functional.cross_entropy, logits, torch.full((2,), -100))
 
-    assert forward_mode.compute_jvp(losses, torch.ones(2, 3), torch.eye(2, 3)).tolist() == [0, 0]
+    assert jvp_rules.compute_jvp(losses, torch.ones(2, 3), torch.eye(2, 3)).tolist() == [0, 0]
 
 
 CLASSIC = Method("global", "random", "weight", per_block=True, mode="forward_mode")

@@ -2,6 +2,8 @@
 
 import copy
 import pickle
+import sys
+from functools import partial
 
 import pytest
 import torch
@@ -126,6 +128,79 @@ def test_the_trainer_accumulates_evaluates_saves_and_resumes(tmp_path):
     predicted = trainer.predict(rows)
     torch.testing.assert_close(torch.tensor(predicted.predictions).double(), wanted.logits, atol=1e-6, rtol=1e-4)
     assert predicted.metrics["test_loss"] == pytest.approx(wanted.loss.item())
+
+
+def run_trainer(net, folder, rows, resume=None, gpus=1, **options):
+    from transformers import Trainer, TrainingArguments
+
+    options = {"optim": "sgd", "learning_rate": 1.0, "max_grad_norm": 0, "lr_scheduler_type": "constant"} | options
+    arguments = TrainingArguments(folder, report_to=[], use_cpu=True, disable_tqdm=True, **options)
+    arguments._n_gpu = gpus
+    Trainer(net, arguments, train_dataset=rows).train(resume)
+
+
+def make_texts(*lengths):
+    """Return texts of these lengths, padded to the longest."""
+    tokens = torch.randint(2, 20, (len(lengths), max(lengths)), generator=torch.Generator().manual_seed(0))
+    masks = torch.arange(max(lengths)) < torch.tensor(lengths)[:, None]
+    return [
+        {"input_ids": row, "attention_mask": mask, "labels": row.where(mask, losses.IGNORED)}
+        for row, mask in zip(tokens, masks, strict=True)
+    ]
+
+
+@pytest.fixture
+def two_mock_gpus(monkeypatch):
+    """Let a `DataParallel` halve its batches and join its results, on the CPU."""
+    module = sys.modules["torch.nn.parallel.data_parallel"]
+    create = torch.nn.DataParallel.__init__
+
+    def create_for_two(self, net):
+        create(self, net)
+        self.device_ids, self.src_device_obj, self.output_device, self.dim = [0, 1], torch.device("cpu"), 0, 0
+
+    def scatter(_, named, devices, **_options):
+        assert devices == [0, 0]  # where the net is
+        return [(), ()], [{name: value.chunk(2)[k] for name, value in named.items()} for k in range(2)]
+
+    monkeypatch.setattr(torch.nn.DataParallel, "__init__", create_for_two)
+    monkeypatch.setattr(module, "scatter_kwargs", scatter)
+    monkeypatch.setattr(module, "gather", lambda parts, *_, **__: {"loss": torch.cat([part["loss"] for part in parts])})
+
+
+@pytest.mark.usefixtures("two_mock_gpus")
+@pytest.mark.filterwarnings("ignore:DataParallel")
+@pytest.mark.parametrize("gpus", [1, 2])
+@pytest.mark.parametrize(
+    "loss", [losses.next_token_cross_entropy, partial(losses.next_token_cross_entropy)], ids=["ours", "own"]
+)
+def test_the_trainer_makes_the_plain_step_on_texts_of_unequal_length(loss, gpus, tmp_path):
+    rows = make_texts(2, 9, 3, 6)
+    plain = build("LlamaForCausalLM")
+    model = copy.deepcopy(plain)
+    options = {"max_steps": 1, "save_strategy": "no", "per_device_train_batch_size": 1}
+    run_trainer(plain, tmp_path, rows, gradient_accumulation_steps=4, **options)
+    run_trainer(
+        wrap(model, BACKPROPAGATION, loss), tmp_path, rows, gpus=gpus, gradient_accumulation_steps=4 // gpus, **options
+    )
+    torch.testing.assert_close(model.state_dict(), plain.state_dict(), atol=1e-6, rtol=1e-5)
+
+
+def test_the_trainers_checkpoint_of_a_lora_has_what_is_trained_and_resumes(tmp_path):
+    from safetensors.torch import load_file
+
+    rows = make_texts(5, 5)
+    start = wrap(build("LlamaForCausalLM", lora=True))
+    straight, paused, resumed = (copy.deepcopy(start) for _ in range(3))
+    run_trainer(straight, tmp_path, rows, max_steps=2, save_strategy="no")
+    run_trainer(paused, tmp_path, rows, max_steps=1)
+    saved = load_file(tmp_path / "checkpoint-1" / "model.safetensors")
+    assert saved.keys() == {name for name, parameter in start.named_parameters() if parameter.requires_grad}
+    start.load_state_dict(saved)
+    assert start.state_dict().keys() >= dict(start.named_parameters()).keys()
+    torch.testing.assert_close(start.state_dict(), paused.state_dict())
+    run_trainer(resumed, tmp_path, rows, resume=True, max_steps=2)
+    torch.testing.assert_close(resumed.state_dict(), straight.state_dict())
 
 
 @pytest.mark.parametrize("duplicate", [copy.deepcopy, lambda net: pickle.loads(pickle.dumps(net))])

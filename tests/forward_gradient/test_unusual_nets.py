@@ -1,5 +1,6 @@
 """Tests that unusual nets get a correct estimate, or a clear error."""
 
+import copy
 from collections.abc import Callable
 from contextlib import nullcontext
 from typing import Any
@@ -198,10 +199,14 @@ def test_asking_for_shapes_changes_nothing() -> None:
     assert torch.equal(torch.get_rng_state(), drawn)
 
 
-def test_forward_mode_refuses_a_buffer_that_moves() -> None:
+def test_forward_mode_moves_a_buffer_once() -> None:
     model = nn.Sequential(nn.Linear(6, 8), Centre(), nn.Linear(8, 8), Centre(), nn.Linear(8, 4))
-    with pytest.raises(SettingError, match="take mode = projection"):
-        estimated(model, [2, 4], Method("global", "local", mode="forward_mode"), *batch())
+    models = [copy.deepcopy(model) for _ in range(2)]
+    for one, mode in zip(models, ("projection", "forward_mode"), strict=True):
+        torch.manual_seed(0)
+        estimated(one, [2, 4], Method("global", "local", mode=mode), *batch())
+    torch.testing.assert_close(*((one.state_dict(), [p.grad for p in one.parameters()]) for one in models))
+    assert models[1][3].mean.any()
 
 
 def test_small_guesses_in_float16() -> None:

@@ -27,6 +27,10 @@ class TorchGenerators:
         for device, state in zip(self._devices, states[1:], strict=False):
             getattr(torch, device.type).set_rng_state(state, device)
 
+    def has_drawn_since(self, states: Sequence[Any]) -> bool:
+        pairs = zip(self.get_state(), states, strict=True)
+        return not all(torch.equal(now, then) if isinstance(now, Tensor) else now == then for now, then in pairs)
+
     def seed(self, seed: int) -> None:
         """Seed these generators; `torch.manual_seed` would also seed those of all other GPUs."""
         torch.default_generator.manual_seed(seed)

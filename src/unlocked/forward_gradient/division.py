@@ -5,11 +5,11 @@ from dataclasses import dataclass
 from itertools import combinations, pairwise
 
 from torch import nn
-from torch.utils._pytree import tree_leaves
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.module import ForwardGradient
 from unlocked.forward_gradient.parts import list_origins
+from unlocked.forward_gradient.torch_internals import tree_leaves
 
 
 @dataclass

@@ -25,21 +25,20 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
-from torch.utils._pytree import tree_map_only
 
-from unlocked._utils.generators import TorchGenerators
+from unlocked._utils.generators import GlobalGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import forward_mode, guesses, measures, passes, spaces, span
 from unlocked.forward_gradient.checkpoints import never_reentrant
-from unlocked.forward_gradient.finite_differences import check_step, compute_difference
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.measures import Measured, Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
 from unlocked.forward_gradient.projection import EPSILON, coefficient
 from unlocked.forward_gradient.relay import Relay
-from unlocked.forward_gradient.repeated_passes import forward_mode_context
+from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.spaces import Vector
+from unlocked.forward_gradient.torch_internals import tree_map_only
 from unlocked.registry import check_shape, is_users
 
 
@@ -117,12 +116,13 @@ def estimate(
         method: Target, guess, space and options of the estimator.
         noise: A function that draws random guesses, called as `noise(shape, dtype, device)`. It is called once per
             tensor, in the order of `named_parameters`; this for every tangent of the first block, then of the second,
-            up to the last but one. By default, noise has the method's distribution.
+            up to the last but one. A complex tensor asks for real numbers with a last dimension of 2. By default, noise
+            has the method's distribution.
         generator: The random generator of the default noise. None: torch's global generator.
         loss: A function of (logits, labels) that returns the mean over the batch.
         guess_auxiliaries: K separate nets for a guess from untrained nets (`ntk`, `fixed_ntk`). By default, the guess
             comes from `auxiliaries`.
-        measure: Fill `Estimate.measures`. This needs the mode `projection` and takes a second backward pass.
+        measure: Fill `Estimate.measures`. In every mode, this backpropagates the target and the net's loss.
         update_statistics: Let BatchNorm update its running statistics as in one forward pass of training, in the blocks
             and in the auxiliary nets that target or guess use. By default, no buffer changes.
         precision: Of the blocks' layers: `float32` is the precision of their parameters, `bfloat16` is autocast,
@@ -202,7 +202,6 @@ class _Estimation:
         self.space = spaces.select_space(method)
         self._check_nets()
         has_no_classifier = self.relay.is_last and isinstance(self.auxiliaries[-1], passes.Absent)
-        is_whole = has_no_classifier and self.relay.offset + len(self.blocks) == 1
         if has_no_classifier:
             # The exact gradient goes to a further block, which has no parameters.
             self.blocks = [*self.blocks, nn.Identity()]
@@ -213,34 +212,29 @@ class _Estimation:
         self.last = len(self.blocks) - 1 if self.relay.is_last else len(self.blocks)
         is_measured = self.measure and method.trains_blocks
         self.is_exact = not (method.is_projected or is_measured)  # parameters get the target itself, not a projection
+        self.forms_target = method.mode == "projection" or is_measured
         # chained blocks: the gradient of the net's loss is propagated back through all of them
         needs_global_gradient = method.trains_blocks and (
             method.of_target.uses_net or is_measured or method.of_guess.source == "error"
         )
-        self.is_chained = needs_global_gradient and method.mode == "projection"
+        self.is_chained = needs_global_gradient and self.forms_target
         # the gradient of every auxiliary loss is propagated back through its block, to the previous one
-        self.backpropagates_next_loss = (
-            method.trains_blocks and method.of_target.uses_next and method.mode == "projection"
+        self.backpropagates_next_loss = method.trains_blocks and method.of_target.uses_next and self.forms_target
+        # without a classifier, finite differences need no more of the net's loss than its value
+        self.differentiates_loss = self.forms_target or not has_no_classifier or method.mode == "forward_mode"
+        self.repeated = RepeatedPasses(
+            *(self.blocks, self.auxiliaries, self.inputs, self.labels, self.loss, method),
+            guess_auxiliaries=self.guess_auxiliaries,
+            offset=self.relay.offset,
         )
-        # noise in the weights needs no backward pass through a block
-        is_noise = method.of_guess.source == "noise" and method.space == "weight"
-        self.is_forward_only = is_noise and method.mode != "projection"
-        # As in MeZO, the two moved passes of a whole net give its loss, too.
-        is_mezo = is_whole and is_noise and method.per_block and method.mode == "finite_differences"
-        self.is_only_moved = is_mezo and not self._needs_unmoved_pass()
         self.head_passes: dict[int, HeadPass] = {}
         self.probe_passes: dict[int, HeadPass] = {}
         self.gradients: Tensors = {}
         self.coefficients: Tensors = {}
         self.true_gradients: Tensors = {}  # only if the estimate is measured
+        self.derivatives: dict[int, list[tuple[Tensor, Tensor]]] = {}  # likewise: <T, G> exactly, and by the mode
         self.measured: Measured = {}
         self.postponed: list[BlockPass] = []  # blocks that still need their estimates
-
-    def _needs_unmoved_pass(self) -> bool:
-        learns_loss = isinstance(self.loss, nn.Module) and passes.get_trainable(self.loss)
-        reads_outputs = learns_loss or self.probes or self.method.of_guess.takes_block
-        net = self.blocks[0]
-        return bool(reads_outputs) or passes.uses_batch_statistics(net) or not passes.get_trainable(net)
 
     def _check_nets(self) -> None:
         method = self.method
@@ -259,10 +253,6 @@ class _Estimation:
     def check(self) -> tuple[str, ...]:
         """Raise `SettingError` for what cannot work, before any computation. Returns the notes of the `Estimate`."""
         method = self.method
-        if method.mode != "projection" and self.measure:
-            raise SettingError("measure", True, f"needs mode projection: {method.mode} never forms the target")
-        if method.mode == "finite_differences":
-            check_step(method, self.blocks)
         method.check_precision(self.precision)
         if torch.is_inference_mode_enabled():
             raise SettingError("inference_mode", True, "drops gradients and tangents; leave it for `estimate`")
@@ -271,10 +261,10 @@ class _Estimation:
         return tuple(f"per-sample gradients by torch.func: {name}" for name in names)
 
     def enter_mode(self) -> AbstractContextManager[None]:
-        """Return the context that repeated passes need, or one that does nothing in the mode `projection`."""
-        if self.method.mode == "projection":
+        """Return the context that repeated passes need, or one that does nothing if there are none."""
+        if self.method.mode == "projection" or self.is_exact:
             return nullcontext()
-        return forward_mode_context(self.blocks, self.auxiliaries, self.inputs, self.labels, self.method)
+        return self.repeated.repeating(looks_ahead=self.method.of_target.loss == "net" and not self.is_chained)
 
     def _run_blocks(self) -> None:
         features = self.inputs
@@ -297,23 +287,22 @@ class _Estimation:
             self._estimate_block(self.postponed.pop())
 
     def run(self, notes: tuple[str, ...]) -> Estimate:
-        if self.is_only_moved:  # a parameter stands in for the outputs, whose type the noise takes
-            parameter, *_ = passes.get_trainable(self.blocks[0]).values()
-            self._estimate_block(BlockPass(0, self.blocks[0], self.inputs, parameter, []))
-        else:
-            self._run_blocks()
-        self.relay.complete(self.inputs, self.labels, self.gradients, self.coefficients)
+        self._run_blocks()
+        self.relay.complete(self.repeated, self.gradients, self.coefficients)
         losses, correct = _stack_losses(self.head_passes)
         probe_results = _stack_losses(self.probe_passes) if self.probe_passes else ()
         true_gradients = {name: gradient for name, gradient in self.true_gradients.items() if name in self.gradients}
         self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, true_gradients)
+        self.measured |= measures.measure_derivatives(self.derivatives)
         result = Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *probe_results)
         result.cosines = self.cosines.compute_means() if self.cosines else {}
         return result
 
     def _forward(self, index: int, inputs: Tensor) -> BlockPass:
         is_last = index == self.last
-        with torch.set_grad_enabled(self.method.trains_blocks or is_last):
+        # noise in the weights needs no backward pass through a block
+        is_forward_only = (self.method.of_guess.source, self.method.space) == ("noise", "weight")
+        with torch.set_grad_enabled(self.method.trains_blocks or is_last), self.repeated.running("blocks", index):
             return passes.forward_block(
                 index,
                 self.blocks[index],
@@ -322,7 +311,7 @@ class _Estimation:
                 update=self.update_statistics,
                 precision=self.precision,
                 record_calls=self.space.needs_calls and not (self.is_exact or is_last),
-                keep_activations=is_last or not self.is_forward_only,
+                keep_activations=is_last or self.forms_target or not is_forward_only,
             )
 
     def _process_block(self, block_pass: BlockPass, global_gradient: Tensor | None) -> Tensor | None:
@@ -336,7 +325,7 @@ class _Estimation:
         if not (method.trains_blocks or is_last):
             return None
         is_exact = is_last or self.is_exact
-        if method.mode != "projection" and not is_exact:
+        if not (self.forms_target or is_exact):
             self._estimate_block(block_pass)
             return None
         if self.is_chained:
@@ -391,7 +380,7 @@ class _Estimation:
         is_last = block_pass.index == self.last
         batch = block_pass.outputs, self.labels, self.loss
         if index < len(self.probes):
-            with TorchGenerators([block_pass.outputs.device]).forked():
+            with GlobalGenerators([block_pass.outputs.device]).forked():
                 probed = passes.run_head(
                     self.probes[index], *batch, gradient=False, train=True, update=self.update_statistics
                 )
@@ -401,15 +390,17 @@ class _Estimation:
             return
         is_guessing = method.of_guess.source == "head" and not is_last
         guess_net = self.guess_auxiliaries[index] if is_guessing and self.guess_auxiliaries is not None else None
-        needs_gradient = method.of_target.trains_heads or is_last or (is_guessing and guess_net is None)
-        head_pass = passes.run_head(
-            self.auxiliaries[index],
-            *batch,
-            gradient=needs_gradient,
-            train=method.trains_auxiliaries or is_last,
-            update=self.update_statistics and needs_gradient,
-            error=is_last and method.of_guess.source == "error",
-        )
+        needs_gradient = method.of_target.trains_heads or (is_guessing and guess_net is None)
+        needs_gradient |= is_last and self.differentiates_loss
+        with self.repeated.running("auxiliaries", index):
+            head_pass = passes.run_head(
+                self.auxiliaries[index],
+                *batch,
+                gradient=needs_gradient,
+                train=method.trains_auxiliaries or is_last,
+                update=self.update_statistics and needs_gradient,
+                error=is_last and method.of_guess.source == "error",
+            )
         self.head_passes[index] = replace(head_pass, output_gradient=None)  # which is freed with the block
         block_pass.local_gradient = head_pass.output_gradient
         self._store_gradients(self._make_prefix("auxiliaries", block_pass), head_pass.gradients)
@@ -418,9 +409,9 @@ class _Estimation:
         if guess_net is None:
             block_pass.guess_gradient = head_pass.output_gradient
         else:
-            block_pass.guess_gradient = passes.run_head(
-                guess_net, *batch, gradient=True, train=False, update=self.update_statistics
-            ).output_gradient
+            with self.repeated.running("guess_auxiliaries", index):
+                guessed = passes.run_head(guess_net, *batch, gradient=True, train=False, update=self.update_statistics)
+            block_pass.guess_gradient = guessed.output_gradient
         if self.backpropagates_next_loss and block_pass.inputs.requires_grad and block_pass.local_gradient is not None:
             [chain[-2].next_gradient] = block_pass.backpropagate(block_pass.local_gradient, [block_pass.inputs])
 
@@ -438,13 +429,10 @@ class _Estimation:
     def _make_guess(self, block_pass: BlockPass) -> Iterable[tuple[str, Vector]]:
         """Return one guess as pairs (name, vector). Noise is only drawn when the pairs are iterated over."""
         guess = self.method.of_guess
-        outputs = block_pass.outputs
         if guess.source == "noise":
-            shapes = self.space.shapes(block_pass).items()
-            drawn = ((name, self.draw(shape, outputs.dtype, outputs.device)) for name, shape in shapes)
             return (
                 (name, check_shape("guess", guess.name, self._apply_guess_function(block_pass, z), z.shape))
-                for name, z in drawn
+                for name, z in self.space.draw_noise(block_pass, self.draw)
             )
         if guess.source == "error":
             computed = self._apply_guess_function(block_pass, self.head_passes[self.last].error)
@@ -514,58 +502,39 @@ class _Estimation:
     def _compute_coefficient(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return the coefficient that these guesses share."""
         if self.method.span or not self.method.of_guess.projected:
-            return block_pass.outputs.new_ones(len(block_pass.outputs) if self.space.per_sample else ())
-        has_target = self.method.mode == "projection"
+            return self.space.fill_coefficient(block_pass, 1)
         by_tensor = []
         for name, guess in guesses.items():
-            others = [block_pass.vectors[name]] if has_target else []
+            others = [block_pass.vectors[name]] if self.forms_target else []
             if self.method.is_normalised:
                 others.append(guess)
             by_tensor.append(self.space.inner(guess, others))
         products = [functools.reduce(operator.add, parts) for parts in zip(*by_tensor, strict=True)]
-        if not has_target:
-            return coefficient(self._differentiate_along(block_pass, guesses), *products)
+        if self.method.mode != "projection":
+            derivative = self._differentiate_along(block_pass, guesses)
+            if self.forms_target:
+                self.derivatives.setdefault(block_pass.index, []).append((products.pop(0), derivative))
+            return coefficient(derivative, *products)
         if self.cosines is not None and self.method.is_normalised and not self.space.needs_calls:
             self.cosines.add(block_pass.index, [block_pass.vectors[name] for name in guesses], *products)
         return coefficient(*products)
 
     def _differentiate_along(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return <T, G> by forward mode or finite differences."""
-        if self.is_only_moved:
-            return self._differentiate_whole_net(block_pass, guesses)
         end = {"head": block_pass.index, "next": block_pass.index + 1, "net": self.last}[
             str(self.method.of_target.loss)
         ]
         if end == len(self.blocks):  # the loss is in a later stage
-            return self.relay.defer(block_pass, self.space.perturb(block_pass, guesses))
-        tail = [*self.blocks[block_pass.index + 1 : end + 1], self.auxiliaries[end]]
+            return self.relay.defer(self.repeated, block_pass, self.space.perturb(block_pass, guesses))
         step = self._choose_step(block_pass, guesses) if self.method.mode == "finite_differences" else None
-        return forward_mode.directional_derivatives(
-            block_pass, tail, self.labels, self.space, guesses, loss=self.loss, step=step
-        )
+        return forward_mode.directional_derivatives(self.repeated, block_pass, end, self.space, guesses, step)
 
     def _choose_step(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return the multiple of the guesses that finite differences move. Unlike noise, gradients have any size."""
         if self.method.of_guess.source == "noise" and not self.method.span:
-            return block_pass.outputs.new_full(block_pass.outputs.shape[: self.space.per_sample], self.method.step)
+            return self.space.fill_coefficient(block_pass, self.method.step)
         square = functools.reduce(operator.add, (self.space.inner(guess, [guess])[0] for guess in guesses.values()))
         return self.method.step * (square + EPSILON).rsqrt()
-
-    def _differentiate_whole_net(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
-        perturbation = self.space.perturb(block_pass, guesses)
-        heads = []
-
-        def compute_loss(moved: Tensors) -> Tensor:
-            with passes.without_activations():
-                logits = perturbation.outputs(moved)
-            block_pass.outputs = logits.mean().to(block_pass.outputs)  # its graph tells which parameters were used
-            batch = logits, self.labels, self.loss
-            heads.append(passes.run_head(passes.Absent(), *batch, gradient=False, train=False, update=False))
-            return passes.zero_if_empty(heads[-1].loss, block_pass.outputs.detach())
-
-        change = compute_difference(compute_loss, block_pass.parameters, self.method.step, perturbation.along)
-        self.head_passes[self.last] = replace(heads[0], loss=(heads[0].loss + heads[1].loss) / 2)
-        return change / self.method.step
 
     def _make_prefix(self, part: str, block_pass: BlockPass) -> str:
         return f"{part}.{self.relay.offset + block_pass.index}"

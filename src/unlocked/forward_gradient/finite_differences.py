@@ -5,10 +5,10 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.utils._pytree import tree_map
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.method import Method
+from unlocked.forward_gradient.torch_internals import tree_map
 
 
 def compute_difference(function: Callable[[Any], Tensor], at: Any, step: Tensor | float, along: Any) -> Tensor:
@@ -18,12 +18,9 @@ def compute_difference(function: Callable[[Any], Tensor], at: Any, step: Tensor 
 
 
 def check_step(method: Method, blocks: Sequence[nn.Module]) -> None:
-    """Raise `SettingError` if the step is lost in rounding, or if a pass changes the net as much as a step might."""
+    """Raise `SettingError` if the step is lost in rounding."""
     for dtype in {p.dtype for block in blocks for p in block.parameters()} & {torch.float16, torch.bfloat16}:
         least = torch.finfo(dtype).eps
         if method.step < least or method.of_guess.source != "noise":
             right = f"is lost in {dtype}: convert the net to float32, or take a random guess and at least {least:.2g}"
             raise SettingError("step", method.step, right)
-    for layer in (layer for block in blocks for layer in block.modules() if layer.training):
-        if not {"_u", "weight_u"}.isdisjoint(layer._buffers):
-            raise SettingError("mode", method.mode, "needs the same net in both passes, and spectral_norm changes it")

@@ -142,6 +142,13 @@ def make_noise_sampler(distribution: str = "gaussian", generator: torch.Generato
     return signs
 
 
+def draw_like(draw: Draw, tensor: Tensor, shape: Sequence[int], dtype: torch.dtype) -> Tensor:
+    """Return noise for a tensor. If that is complex, real and imaginary parts are drawn as a last dimension of 2."""
+    if not tensor.is_complex():
+        return draw(shape, dtype.to_real(), tensor.device)
+    return torch.complex(*draw((*shape, 2), tensor.dtype.to_real(), tensor.device).unbind(-1))
+
+
 def redraw_(auxiliaries: Sequence[nn.Module], seed: int | None, *names: str | int, init: str = "default") -> None:
     """Re-initialise all auxiliary nets but the last (the classifier) in place. Redrawn guesses need this at every step.
 

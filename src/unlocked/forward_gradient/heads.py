@@ -7,11 +7,12 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from unlocked._utils.generators import TorchGenerators
+from unlocked._utils.generators import GlobalGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import side_inputs
 from unlocked.forward_gradient.hugging_face import EarlyExit, Layers
 from unlocked.forward_gradient.passes import compute_block_inputs
+from unlocked.forward_gradient.torch_internals import get_slots, get_version
 from unlocked.vision import auxiliary
 from unlocked.vision.models import build_dense
 from unlocked.vision.predsim import Predsim, Spread, build_for_maps
@@ -84,20 +85,20 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor | None = None, **side: An
         SettingError: If a block does not return one tensor.
     """
     inputs, side = side_inputs.separate_inputs(blocks[0], inputs, side | {"labels": None})
-    saved_buffers = [(module, {**module._buffers}) for block in blocks for module in block.modules()]
+    saved_buffers = [(module, {**get_slots(module, "buffers")}) for block in blocks for module in block.modules()]
     tensors = [tensor for _, buffers in saved_buffers for tensor in buffers.values() if tensor is not None]
     saved_values = [
-        (tensor, tensor._version, tensor.clone())
+        (tensor, get_version(tensor), tensor.clone())
         for tensor in tensors
         if not (is_lazy(tensor) or tensor.is_inference())
     ]
     lazy_modules = [module for module, buffers in saved_buffers if is_lazy(buffers.get("running_mean"))]
-    with TorchGenerators([inputs.device]).forked(), side_inputs.passing_side_inputs(side, blocks):
+    with GlobalGenerators([inputs.device]).forked(), side_inputs.passing_side_inputs(side, blocks):
         sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
     for module, buffers in saved_buffers:
-        module._buffers.update(buffers)
+        get_slots(module, "buffers").update(buffers)
     for tensor, version, value in saved_values:
-        if tensor._version != version:
+        if get_version(tensor) != version:
             tensor.copy_(value)
     for module in lazy_modules:
         module.reset_running_stats()

@@ -6,20 +6,22 @@ layer. The price is that every part embeds the batch again.
 """
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
+from weakref import WeakSet
 
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import linear
-from torch.utils._pytree import tree_map_only
 
-from unlocked._utils.generators import TorchGenerators
+from unlocked._utils.generators import GlobalGenerators
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
 from unlocked.forward_gradient.passes import find_leaves, frozen_statistics, get_trainable, pick_logits, uncompiled
+from unlocked.forward_gradient.torch_internals import get_slots, intercepting, share_parameter_slots, tree_map_only
+
+CHECKED: WeakSet[nn.Module] = WeakSet()  # parts that need only one tensor with a gradient from earlier ones
 
 
 def cut(model: nn.Module, at: Sequence[int | str] | None) -> list[nn.Module]:
@@ -52,7 +54,7 @@ def _find_readers(stack: Stack, ranges: Sequence[range]) -> dict[str, list[int]]
     features = torch.arange(3, 7, device=parameters.pop().device).unsqueeze(0)
     leaves = []
     try:
-        with torch.enable_grad(), TorchGenerators([features.device]).forked(), frozen_statistics(stack.model):
+        with torch.enable_grad(), GlobalGenerators([features.device]).forked(), frozen_statistics(stack.model):
             for index, layer_range in enumerate(ranges):
                 features = Layers(stack, index, layer_range, (), index == len(ranges) - 1)(features.detach())
                 leaves.append({*find_leaves(features)})
@@ -90,9 +92,9 @@ class Stack(SharedForward):
         self.layers = model.get_submodule(name)
         self.neighbours: dict[str, bool] = {}
         for holder, module, step in zip(self.holders, self.opened, steps, strict=True):
-            children = [*module._modules]
+            children = [name for name, child in get_slots(module, "modules").items() if child is not None]
             for child in children:
-                if child != step and module._modules[child] is not None:
+                if child != step:
                     self.neighbours[f"{holder}.{child}".lstrip(".")] = children.index(child) < children.index(step)
 
 
@@ -111,13 +113,12 @@ class Layers(ModelPart):
         super().__init__(stack, index)
         self.layer_range = layer_range
         self.is_last = is_last
-        self.is_checked = False
         for name in (*other_modules, *(f"{stack.name}.{layer}" for layer in layer_range)):
             self._adopt(stack, f"model.{name}")
         if index == 0:
             # Forward mode replaces parameters in the part, and the model has to see that.
             for holder, module in zip(stack.holders, stack.opened, strict=True):
-                self.get_submodule(f"model.{holder}".rstrip("."))._parameters = module._parameters
+                share_parameter_slots(self.get_submodule(f"model.{holder}".rstrip(".")), module)
             self.main_input_name = getattr(stack.model, "main_input_name", "inputs")
 
     def compile(self, *arguments: Any, **named: Any) -> None:
@@ -145,10 +146,10 @@ class Layers(ModelPart):
                 Tensor, lambda tensor: _make_nan_like(tensor) if tensor.requires_grad else tensor, extra_outputs
             )
             self.shared.handed[self.index + 1] = batch, side, extra_outputs
-        if self.index and not self.is_checked and torch.is_grad_enabled() and isinstance(outputs, Tensor):
+        if self.index and self not in CHECKED and torch.is_grad_enabled() and isinstance(outputs, Tensor):
             if outputs.isnan().any() and inputs.isfinite().all():
                 raise self._refuse("later layers get more than one tensor with a gradient from earlier ones")
-            self.is_checked = True
+            CHECKED.add(self)
         return outputs
 
     def _call_model(
@@ -158,7 +159,7 @@ class Layers(ModelPart):
 
         `extra_outputs` is what a layer returns after its features, or None if it returns them alone.
         """
-        generators = TorchGenerators([inputs.device])
+        generators = GlobalGenerators([inputs.device])
         random_state = generators.get_state()
         call_counter = itertools.count()
         reached = []
@@ -179,7 +180,7 @@ class Layers(ModelPart):
         earlier = [
             self.shared.model.get_submodule(name) for name, is_before in self.shared.neighbours.items() if is_before
         ]
-        with _intercepting(self.shared.layers, call_layer), frozen_statistics(*earlier if self.index else ()):
+        with intercepting(self.shared.layers, call_layer), frozen_statistics(*earlier if self.index else ()):
             try:
                 with suppress(_CutReached):
                     reached.append(self.shared.model(batch, **side))
@@ -221,18 +222,8 @@ class EarlyExit(Layers):
         projection = self._find_projection()
         weights = [tensor[self.words] for tensor in (projection.weight, projection.bias) if tensor is not None]
         self.words = slice(None)
-        with _intercepting([projection], lambda _, __, features: linear(features, *weights)):
+        with intercepting([projection], lambda _, __, features: linear(features, *weights)):
             return super()._run(inputs, side)
-
-
-@contextmanager
-def _intercepting(layers: Iterable[nn.Module], function: Callable[..., Any]) -> Iterator[None]:
-    """Call `function(index, call, ...)` in place of each layer and its hooks, as `Module.compile` does."""
-    with ExitStack() as stack:
-        for index, layer in enumerate(layers):
-            stack.callback(setattr, layer, "_compiled_call_impl", layer._compiled_call_impl)
-            layer._compiled_call_impl = partial(function, index, layer._compiled_call_impl or layer._call_impl)
-        yield
 
 
 def _make_nan_like(tensor: Tensor) -> Tensor:

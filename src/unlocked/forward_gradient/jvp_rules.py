@@ -1,6 +1,8 @@
-"""Faster forward-mode derivatives of convolution and BatchNorm, and dropout with consistent masks.
+"""Jacobian-vector products that agree with backpropagation, with faster derivatives of convolution and BatchNorm.
 
-In forward mode, torch also convolves with tangents that are zero, and computes the derivative of BatchNorm with a
+In forward mode, torch ignores `no_grad` and hooks on gradients. Here the first is obeyed, and the others are refused.
+
+Torch also convolves with tangents that are zero, and computes the derivative of BatchNorm with a
 series of elementwise operations. With batch statistics, the outputs w x̂ + b of one channel have this Jacobian with
 respect to its m inputs:
 
@@ -18,24 +20,78 @@ from collections.abc import Callable
 from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.autograd import Function
+from torch.func import jvp
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
+from unlocked.errors import SettingError
 from unlocked.forward_gradient import recurrent
+from unlocked.forward_gradient.torch_internals import (
+    list_hooks,
+    set_forward_grad_enabled,
+    set_grad_enabled,
+    tree_map_only,
+)
 
 type Tangent = Tensor | None  # a tangent, or None if this input is constant
+
+
+def compute_jvp(function: Callable[[Any], Tensor], at: Any, along: Any) -> Tensor:
+    """Return the Jacobian of `function` at the point `at`, times the direction `along`."""
+
+    def follow(moved: Any) -> Tensor:
+        with JvpRules():
+            return function(moved)
+
+    with torch.enable_grad():  # or a `no_grad` inside could not be told from one outside
+        return jvp(follow, (at,), (along,))[1].detach()
 
 
 class JvpRules(TorchFunctionMode):
     """Context in which torch calls the functions in `REPLACEMENTS`, which suit forward mode, instead of its own.
 
-    Convolution, and BatchNorm with batch statistics, have no backward pass there.
+    No graph is kept. What runs while gradients are disabled has no tangent.
     """
 
     def __torch_function__(self, function: Any, types: Any, arguments: Any = (), named: Any = None) -> Any:
-        return REPLACEMENTS.get(function, function)(*arguments, **named or {})
+        call = functools.partial(REPLACEMENTS.get(function, function), *arguments, **named or {})
+        if function is set_grad_enabled:
+            set_forward_grad_enabled(*arguments)
+            return call()
+        if not torch.is_grad_enabled():  # a view would still find the tangent of its base
+            given = {*map(id, arguments)}
+            return tree_map_only(Tensor, lambda result: result if id(result) in given else result.detach(), call())
+        set_grad_enabled(False)
+        try:
+            return call()
+        finally:
+            set_grad_enabled(True)
+
+
+class NoGradientHooks(TorchFunctionMode):
+    """Context that raises `SettingError` if the pass of `module` puts a hook on the gradient of a tensor."""
+
+    def __init__(self, module: nn.Module) -> None:
+        super().__init__()
+        self.module = module
+
+    def __torch_function__(self, function: Any, types: Any, arguments: Any = (), named: Any = None) -> Any:
+        if function is Tensor.register_hook:
+            raise _refuse_hook(self.module)
+        return function(*arguments, **named or {})
+
+
+def check_no_backward_hooks(*modules: nn.Module) -> None:
+    """Raise `SettingError` if a layer has a backward hook."""
+    for layer in (layer for module in modules for layer in module.modules()):
+        if list_hooks(layer, "backward", "backward_pre"):
+            raise _refuse_hook(layer)
+
+
+def _refuse_hook(module: nn.Module) -> SettingError:
+    return SettingError("mode", "forward_mode", f"{type(module).__name__} has a backward hook; remove it")
 
 
 def convolution(

@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 from torch.linalg import vector_norm
 
-from unlocked.forward_gradient.projection import upcast
+from unlocked.forward_gradient.projection import inner, upcast
 from unlocked.forward_gradient.spaces import Space, Vector
 
 Measures = dict[tuple[str, int], float]
@@ -25,8 +25,8 @@ def compare(target: Tensor, guess: Tensor) -> dict[str, Tensor]:
     """Compare two tensors of the same shape (N, ...) row by row, by `measure_from_products`: (N,) for each metric."""
     target = upcast(target.flatten(1))
     guess = upcast(guess.flatten(1))
-    squares = [(tensor * tensor).sum(1) for tensor in (target, guess, target - guess)]
-    return measure_from_products((target * guess).sum(1), *squares)
+    squares = [inner(tensor, tensor, per_sample=True) for tensor in (target, guess, target - guess)]
+    return measure_from_products(inner(target, guess, per_sample=True), *squares)
 
 
 def compute_cosine(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:
@@ -78,7 +78,7 @@ class Cosines:
         if per_sample:
             self._norms += [vector_norm(target.reshape(len(target), -1), dim=1) for [target] in groups]
         elif groups:
-            norms = iter(torch._foreach_norm([target for group in groups for target in group]))
+            norms = iter(torch.foreach.norm([target for group in groups for target in group]))
             for group in groups:
                 group_norms = [next(norms) for _ in group]
                 self._norms.append(vector_norm(torch.stack(group_norms)) if len(group_norms) > 1 else group_norms[0])
@@ -125,7 +125,9 @@ class Alignment:
             left, right = (
                 upcast(self.space.sum_samples(tensor, torch.ones_like(coefficient))) for tensor in (target, guess)
             )
-            self.sums[name] = _stack_products((left * right).sum(), (left * left).sum(), (right * right).sum())
+            self.sums[name] = _stack_products(
+                *(inner(*pair, False) for pair in ((left, right), (left, left), (right, right)))
+            )
 
     def measures(self, block: int) -> Measured:
         """Return all metrics, keyed by (metric, block); none if the block has no vectors."""
@@ -172,6 +174,20 @@ def measure_error(block: int, estimate: Mapping[str, Tensor], gradient: Mapping[
         compared = compare(*(side[name].to_dense().reshape(1, -1) for side in (gradient, estimate)))
         metrics[f"estimate_cosine/{name}"] = compared["cosine"]
     return {(name, block): value for name, value in metrics.items()}
+
+
+def measure_derivatives(derivatives: Mapping[int, list[tuple[Tensor, Tensor]]]) -> Measured:
+    """Compare pairs of <T, G> by backpropagation and by another mode, for each block and for `ALL_BLOCKS`.
+
+    The metrics are `derivative_relative_error`, for all pairs joined, and their share with a `derivative_wrong_sign`.
+    """
+    measured = {}
+    everywhere = [pair for pairs in derivatives.values() for pair in pairs]
+    for block, pairs in {**derivatives, ALL_BLOCKS: everywhere}.items() if derivatives else ():
+        exact, computed = (torch.cat([value.flatten() for value in side]) for side in zip(*pairs, strict=True))
+        measured["derivative_relative_error", block] = compare(exact[None], computed[None])["relative_distance"]
+        measured["derivative_wrong_sign", block] = (exact.sign() * computed.sign() < 0).float().mean()
+    return measured
 
 
 def _stack_products(product: Tensor, target: Tensor, guess: Tensor) -> Tensor:

@@ -6,8 +6,8 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_iter
+
+from unlocked.forward_gradient.torch_internals import TorchDispatchMode, tree_leaves
 
 
 class _StorageCounter(TorchDispatchMode):
@@ -26,8 +26,8 @@ class _StorageCounter(TorchDispatchMode):
         return result
 
     def _track(self, tree: Any, counted: bool) -> None:
-        for storage in (tensor.untyped_storage() for tensor in tree_iter(tree) if isinstance(tensor, Tensor)):
-            key = storage._cdata
+        for storage in (tensor.untyped_storage() for tensor in tree_leaves(tree) if isinstance(tensor, Tensor)):
+            key = id(storage)  # torch keeps one object for a storage
             size = storage.nbytes() if counted else 0
             if key not in self.tracked:
                 self.tracked.add(key)

@@ -23,9 +23,9 @@ from typing import Any
 import torch
 import torch.distributed as dist
 from torch import Tensor
-from torch.utils._pytree import tree_map_only
 
 from unlocked.errors import MachineError
+from unlocked.forward_gradient.torch_internals import tree_map_only
 
 _TAG = 0x5747  # keeps these messages apart from the script's own
 _MESSAGES_PER_BATCH = 2  # the batch itself, and the activations
@@ -79,7 +79,7 @@ class Messages:
         self.size: int = group.size()
         self.is_open = True
         self._group = group
-        self._store = dist.distributed_c10d._get_process_group_store(group)
+        self._store = group.get_group_store()
         self._queue = queue
         self._timeout = timeout
         self._progress_noted_at = time.monotonic()

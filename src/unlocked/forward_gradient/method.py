@@ -22,8 +22,11 @@ class Method(Settings):
 
     In forward mode and with finite differences, later blocks run several times for one estimate:
 
-    - Dropout uses the same mask in all of these passes, and the same as `mode="projection"` with the same seed.
-    - In forward mode, attention and recurrent layers use torch's plain kernels, the only ones with such derivatives.
+    - All of these passes draw the same random numbers, those of `mode="projection"` with the same seed, and start from
+      the same buffers. A net whose passes differ all the same is refused on the first batch.
+    - Finite differences only see values: `detach`, `no_grad` and backward hooks have no effect on them.
+    - In forward mode, attention and recurrent layers use plain operations, the only ones with such derivatives. A net
+      with recurrent layers runs without cuDNN.
     - One coefficient per sample takes one Jacobian-vector product per sample if samples depend on each other (BatchNorm
       in training mode, predsim) or if the loss is not a mean from `torch.nn.functional`. `RReLU` is refused in this
       case.

@@ -13,10 +13,11 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
-from unlocked._utils.generators import TorchGenerators
+from unlocked._utils.generators import GlobalGenerators
 from unlocked.errors import SettingError
-from unlocked.forward_gradient import guesses, side_inputs, trainer
-from unlocked.forward_gradient.accumulate import attach_gradients, count_ddp_wrappers, is_in_ddp, without_hooks
+from unlocked.forward_gradient import guesses, mezo, side_inputs, trainer
+from unlocked.forward_gradient.accumulate import attach_gradients
+from unlocked.forward_gradient.data_parallel import count_ddp_wrappers, is_in_ddp, watch_wrappers
 from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
 from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.measures import Measures
@@ -24,6 +25,7 @@ from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, fill_absent, get_trainable, is_hugging_face, run_module, uncompiled
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
+from unlocked.forward_gradient.torch_internals import get_version, without_hooks
 
 UNTRAINED_STEPS = 3  # of the blocks, after which auxiliary nets that are to learn must have changed
 
@@ -114,6 +116,7 @@ class ForwardGradient(nn.Module):
             self.guess_states = GuessStates(len(blocks))
         if is_hugging_face(self.blocks[0]):
             trainer.adapt(self)
+        watch_wrappers(ForwardGradient)
 
     def _pad_with_classifier(self, auxiliaries: Sequence[nn.Module]) -> list[nn.Module]:
         """Return the auxiliary nets, with a placeholder at the end if the classifier is in another process."""
@@ -128,6 +131,7 @@ class ForwardGradient(nn.Module):
         super().__setstate__({"_auxiliary_states": {}, **state})
         if not hasattr(self, "probes"):
             self.probes = None
+        watch_wrappers(ForwardGradient)
 
     def forward(self, inputs: Tensor | None = None, labels: Any = None, **side: Any) -> Tensor:
         """Return the net's logits or, if labels are given, its loss, whose `.backward()` adds the estimate to `.grad`.
@@ -215,15 +219,16 @@ class ForwardGradient(nn.Module):
         Returns:
             Values keyed by (metric, block), where block -1 stands for all estimated blocks together. For example,
             `["estimate_cosine", -1]` is the cosine between the estimate and the gradient of backpropagation. All
-            metrics are explained in `measures`.
+            metrics are explained in `measures`. Without a backward pass, `derivative_relative_error` says how well the
+            mode finds <T, G>, by which a `step` can be chosen. In any mode, measuring needs backpropagation's memory.
 
         Raises:
-            SettingError: If the mode is not `projection`, or if the estimate cannot be computed.
+            SettingError: If the estimate cannot be computed.
         """
         inputs, side = self._check_batch(inputs, side)
         buffers = [(buffer, buffer.clone()) for buffer in self.buffers()]
         try:
-            with TorchGenerators([inputs.device]).forked(), torch.enable_grad():
+            with GlobalGenerators([inputs.device]).forked(), torch.enable_grad():
                 return self._estimate(inputs, labels, side, measure=True).measures
         finally:
             for buffer, before in buffers:  # spectral_norm, for example, changes its own at every forward pass
@@ -252,9 +257,9 @@ class ForwardGradient(nn.Module):
         if not (auxiliary_parameters := {*get_trainable(nn.ModuleList(local)).values()} - {*net_parameters}):
             return
         # Fused optimisers leave the versions as they are, and small steps the norms.
-        state = sum(p._version for p in net_parameters), float(nn.utils.get_total_norm(net_parameters))
+        state = sum(map(get_version, net_parameters)), float(nn.utils.get_total_norm(net_parameters))
         self._auxiliary_states.setdefault(
-            state, frozenset((p._version, float(p.detach().sum())) for p in auxiliary_parameters)
+            state, frozenset((get_version(p), p.sum().item()) for p in auxiliary_parameters)
         )
         if len(self._auxiliary_states) > UNTRAINED_STEPS and len({*self._auxiliary_states.values()}) == 1:
             right = "must also train the auxiliary nets: give it net.parameters(), or freeze them"
@@ -280,10 +285,15 @@ class ForwardGradient(nn.Module):
         is_autocast = is_autocast and self.method.mode == "projection"
         side_context = side_inputs.passing_side_inputs(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes])
         with (
-            without_hooks(self.parameters()),
+            without_hooks(self.parameters()),  # they are meant for the final gradient
             side_context,
             torch.autocast(device, enabled=is_autocast),
         ):
+            if not ("measure" in options or self.probes) and mezo.suffices(
+                self.blocks, auxiliaries, self.method, self.loss
+            ):
+                noise = self.noise or guesses.make_noise_sampler(self.method.distribution)
+                return mezo.estimate(self.blocks[0], inputs, labels, self.method, self.loss, noise)
             return estimate(
                 self.blocks,
                 auxiliaries,

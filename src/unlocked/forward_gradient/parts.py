@@ -7,6 +7,7 @@ from typing import Any, Self
 from torch import Tensor, nn
 
 from unlocked.errors import SettingError
+from unlocked.forward_gradient.torch_internals import get_slots
 
 
 @dataclass
@@ -78,9 +79,9 @@ class ModelPart(nn.Module):
         holder: nn.Module = self
         for step in steps:
             source = getattr(source, step)
-            if step not in holder._modules:
+            if step not in get_slots(holder, "modules"):
                 holder.add_module(step, nn.Module())
-            holder = holder._modules[step]
+            holder = holder.get_submodule(step)
             if holder is source:
                 return
         value = getattr(source, last)

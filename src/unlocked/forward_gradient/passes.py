@@ -7,6 +7,7 @@ passed on to the previous block.
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
+from numbers import Real
 from typing import Any
 from weakref import WeakSet
 
@@ -14,12 +15,12 @@ import torch
 from torch import Tensor, nn
 from torch.autograd.graph import GradientEdge, get_gradient_edge, saved_tensors_hooks
 from torch.nn.functional import cross_entropy
-from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.parameter import is_lazy
 
 from unlocked._utils.precision import backward_context
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.checkpoints import never_reentrant
+from unlocked.forward_gradient.torch_internals import BatchNorm, get_version
 from unlocked.vision.blocks import ResidualBlock
 from unlocked.vision.pooling import Pool2x2
 from unlocked.vision.predsim import Predsim
@@ -151,7 +152,7 @@ def forward_block(
         stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast))
         outputs = run_module(block, copy_if_modified(block, inputs))
     check_no_foreign_leaves(f"block {index}", block, inputs, outputs)
-    if is_autocast:
+    if is_autocast and not outputs.is_complex():
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
     return BlockPass(index, block, inputs, outputs, calls, precision)
 
@@ -281,6 +282,9 @@ def run_head(
         check_no_foreign_leaves("auxiliary", auxiliary, leaf, logits)
     if mean_loss.numel() != 1:
         raise SettingError("loss", tuple(mean_loss.shape), "must be one number for a batch, the mean over it")
+    if logits.requires_grad and not mean_loss.requires_grad:
+        right = "has no gradient: take mode = finite_differences, with None for all auxiliary nets and the classifier"
+        raise SettingError("loss", getattr(loss, "__name__", type(loss).__name__), right)
     variables = [leaf] if leaf.requires_grad else []
     variables += [*parameters.values(), *loss_parameters.values()]
     if error:
@@ -290,7 +294,7 @@ def run_head(
     )
     by_id = {id(tensor): value for tensor, value in zip(variables, computed, strict=False) if value is not None}
     has_classes = isinstance(labels, Tensor) and not labels.is_floating_point() and logits.dim() > 1
-    if has_classes and labels.shape == logits.shape[:1] + logits.shape[2:]:
+    if has_classes and not logits.is_complex() and labels.shape == logits.shape[:1] + logits.shape[2:]:
         correct = (logits.argmax(1) == labels).sum()
     else:
         correct = logits.new_zeros((), dtype=torch.long)
@@ -310,12 +314,14 @@ def compute_auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, l
         right = "is for one label per sample: take losses.token_cross_entropy or losses.next_token_cross_entropy"
         raise SettingError("loss", "cross_entropy", right)
     mean = loss(logits, labels)
+    if isinstance(mean, Real):
+        mean = logits.new_tensor(float(mean), dtype=torch.promote_types(logits.real.dtype, torch.float32))
     return auxiliary.loss(outputs, logits, labels, mean) if isinstance(auxiliary, Predsim) else mean, logits
 
 
 def zero_if_empty(losses: Tensor, logits: Tensor) -> Tensor:
     """Return 0 for a mean over no labels. torch makes it NaN, and its gradient 0 only in a backward pass."""
-    return losses.masked_fill(losses.isnan() & logits.amax().isfinite(), 0)
+    return losses.masked_fill(losses.isnan() & logits.real.amax().isfinite(), 0)
 
 
 def cast_for(auxiliary: nn.Module, outputs: Tensor, labels: Any) -> tuple[Tensor, Any]:
@@ -340,7 +346,7 @@ def get_trainable(module: nn.Module, recurse: bool = True) -> Tensors:
 
 def uses_batch_statistics(module: nn.Module) -> bool:
     """Return whether a BatchNorm in `module` normalises with batch statistics, so that samples interact."""
-    return any(isinstance(m, _BatchNorm) and (m.training or m.running_mean is None) for m in module.modules())
+    return any(isinstance(m, BatchNorm) and (m.training or m.running_mean is None) for m in module.modules())
 
 
 @contextmanager
@@ -351,7 +357,7 @@ def check_inputs_intact(inputs: Tensor, kind: str, module: nn.Module) -> Iterato
     module's parameters. `kind` is what the message calls the module.
     """
     right = "changes its inputs, which other parts read: its first layer must not work in place (inplace=True)"
-    version = inputs._version
+    version = get_version(inputs)
     try:
         yield
     except RuntimeError as error:
@@ -364,7 +370,7 @@ def check_inputs_intact(inputs: Tensor, kind: str, module: nn.Module) -> Iterato
                 kind, type(module).__name__, f"{problem}: convert the whole net, and its inputs"
             ) from error
         raise
-    if inputs._version != version:
+    if get_version(inputs) != version:
         raise SettingError(kind, type(module).__name__, right)
 
 
@@ -374,7 +380,7 @@ def frozen_statistics(*modules: nn.Module) -> Iterator[None]:
 
     Forward-mode differentiation needs this, because it does not support changing buffers in place.
     """
-    layers = [layer for module in modules for layer in module.modules() if isinstance(layer, _BatchNorm)]
+    layers = [layer for module in modules for layer in module.modules() if isinstance(layer, BatchNorm)]
     tracking = [layer for layer in layers if layer.training and layer.track_running_stats]
     tracking = [layer for layer in tracking if not is_lazy(layer.running_mean)]  # or they would never be created
     for layer in tracking:

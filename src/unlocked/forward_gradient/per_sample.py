@@ -18,17 +18,22 @@ more than forming the contributions, they are formed for a few samples at a time
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from weakref import WeakKeyDictionary
 
 import torch
 from torch import Tensor, nn
-from torch.func import functional_call, jvp, vjp, vmap
+from torch.func import functional_call, vjp, vmap
 from torch.nn import functional
 from torch.nn.utils.prune import BasePruningMethod
 from torch.nn.utils.spectral_norm import SpectralNorm
 from torch.nn.utils.weight_norm import WeightNorm
 
-from unlocked.forward_gradient import projection
-from unlocked.forward_gradient.passes import LayerCall
+from unlocked._utils.generators import GlobalGenerators
+from unlocked.errors import SettingError
+from unlocked.forward_gradient import layer_state, projection
+from unlocked.forward_gradient.jvp_rules import compute_jvp
+from unlocked.forward_gradient.passes import NO_SAMPLE_GRADIENTS, LayerCall
+from unlocked.forward_gradient.torch_internals import list_hooks
 
 CHUNK_BYTES = {"cpu": 2**23, "cuda": 2**28}  # of contributions formed at once: fits a CPU cache, or keeps a GPU busy
 KEPT_CHUNKS = (
@@ -37,6 +42,7 @@ KEPT_CHUNKS = (
 BATCH_NORMS = (nn.BatchNorm1d, nn.BatchNorm2d, nn.BatchNorm3d)
 REPARAMETRISED = (BasePruningMethod, SpectralNorm, WeightNorm)  # hooks of torch.nn.utils that compute the weight
 CLOSED_FORM = (nn.Linear, nn.Conv2d, nn.GroupNorm, *BATCH_NORMS)
+REPEATABLE: WeakKeyDictionary[nn.Module, bool] = WeakKeyDictionary()  # checked layers, with whether they were training
 
 
 def has_closed_form(layer: nn.Module) -> bool:
@@ -52,11 +58,28 @@ def has_closed_form(layer: nn.Module) -> bool:
 
 def explain_unsupported(layer: nn.Module) -> str:
     """Return why the gradient of a layer cannot be computed from its parameters and inputs; empty if it can."""
-    if any(isinstance(hook, REPARAMETRISED) for hook in layer._forward_pre_hooks.values()):
+    if any(isinstance(hook, REPARAMETRISED) for hook in list_hooks(layer, "forward_pre")):
         return "makes its weight of other parameters (pruning, weight or spectral norm)"
     if isinstance(layer, (nn.Embedding, nn.EmbeddingBag)) and (layer.sparse or layer.max_norm is not None):
         return "has sparse gradients, or changes its weight while it runs (max_norm)"
+    if any(parameter.is_complex() for parameter in layer.parameters(recurse=False)):
+        return "has complex weights"
     return ""
+
+
+def check_repeatable(call: LayerCall) -> None:
+    """Raise `SettingError` if a layer that has to run again for each sample would then compute something else."""
+    layer = call.layer
+    if has_closed_form(layer) or REPEATABLE.get(layer) == layer.training:
+        return
+    generators = GlobalGenerators([call.inputs.device])
+    before = generators.get_state()
+    with torch.no_grad(), generators.forked(), layer_state.on_copies(layer_state.list_holders(layer)):
+        first, second = (layer.forward(call.inputs.clone()) for _ in range(2))
+        if generators.has_drawn_since(before) or projection.differ(first, second):
+            right = f"has parameters and computes something else at every call, {NO_SAMPLE_GRADIENTS}"
+            raise SettingError("layer", type(layer).__name__, right)
+    REPEATABLE[layer] = layer.training
 
 
 def normalise_inputs(layer: nn.Module, inputs: Tensor) -> Tensor:
@@ -187,7 +210,7 @@ class Use:
         """Return the first-order change of the outputs if sample i's copy of the parameter moves by `direction[i]`."""
 
         def differentiate_sample(inputs: Tensor, move: Tensor) -> Tensor:
-            return jvp(self._make_sample_function(inputs), (self.parameter.detach(),), (move,))[1]
+            return compute_jvp(self._make_sample_function(inputs), self.parameter.detach(), move)
 
         if not has_closed_form(self.layer):
             return vmap(differentiate_sample)(inputs, direction)

@@ -39,9 +39,10 @@ def coefficient(product: Tensor, square: Tensor | None = None, eps: float = EPSI
 def inner(left: Tensor, right: Tensor, per_sample: bool) -> Tensor:
     """Return the inner product of two tensors of the same shape: (), or (N,) with one per entry of the first dimension.
 
-    It is computed in float32 at least, because the squares of small numbers are 0 in float16.
+    It is computed in float32 at least, because the squares of small numbers are 0 in float16. A complex number
+    counts as two real ones.
     """
-    product = upcast(left) * right
+    product = (upcast(left).conj() * right).real if left.is_complex() else upcast(left) * right
     if not per_sample:
         return product.sum()
     return product.sum(tuple(range(1, product.dim()))) if product.dim() > 1 else product
@@ -60,3 +61,16 @@ def scale(coefficient: Tensor, guess: Tensor) -> Tensor:
 def weighted_sum(coefficients: Tensor, guesses: Tensor) -> Tensor:
     """Return `sum_i c_i G_i` in the type of `G`, for `c` (N,) and `G` (N, ...)."""
     return torch.tensordot(coefficients, guesses.to(coefficients), 1).to(guesses)
+
+
+def compute_rounding_threshold(dtype: torch.dtype) -> float:
+    """Return the size, relative to a result of this type, below which something is taken for its rounding error."""
+    return max(float(torch.finfo(dtype).eps ** (2 / 3)), 1e-6)
+
+
+def differ(first: Tensor, second: Tensor) -> bool:
+    """Return whether two results differ by more than a GPU's order of summation explains."""
+    if first.shape != second.shape or not (first.is_floating_point() or first.is_complex()):
+        return not torch.equal(first, second)
+    first, second = (tensor.nan_to_num(0, 0, 0) for tensor in (first, second))
+    return bool(((first - second).abs() > compute_rounding_threshold(first.dtype) * first.abs().max()).any())

@@ -23,6 +23,7 @@ from torch import Tensor, fx, nn
 from torch.fx.proxy import Attribute
 from torch.overrides import TorchFunctionMode
 
+from unlocked._utils.generators import GlobalGenerators
 from unlocked.forward_gradient.checkpoints import never_reentrant
 
 Answers = tuple[Any, ...]
@@ -138,8 +139,8 @@ def _record_path(whole: ModelCall, cuts: Sequence[str], given: Answers, assume_t
 def _restoring_state(modules: Sequence[nn.Module]) -> Iterator[list[str]]:
     """Restore the modules' attributes and the random generators afterwards, and then list what had changed."""
     attributes = [dict(vars(module)) for module in modules]
-    numpy_generator = np.random.mtrand._rand  # the generator behind `np.random.rand` and the like
-    states = random.getstate(), numpy_generator.get_state()
+    generators = GlobalGenerators()
+    states = generators.get_state()
     lost: list[str] = []
     with torch.random.fork_rng([]):
         yield lost
@@ -147,11 +148,9 @@ def _restoring_state(modules: Sequence[nn.Module]) -> Iterator[list[str]]:
         lost += [f"sets self.{name}" for name, value in vars(module).items() if before.get(name, lost) is not value]
         vars(module).clear()
         vars(module).update(before)
-    pairs: Iterator[tuple[Any, Any]] = zip(numpy_generator.get_state(), states[1], strict=True)
-    if random.getstate() != states[0] or not all(np.array_equal(*pair) for pair in pairs):
+    if generators.has_drawn_since(states):
         lost.append("draws new random numbers outside torch")
-        random.setstate(states[0])
-        numpy_generator.set_state(states[1])
+        generators.set_state(states)
 
 
 @contextmanager

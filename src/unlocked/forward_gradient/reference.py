@@ -15,8 +15,7 @@ from unlocked.forward_gradient import guesses
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, Tensors, forward_hooks, frozen_statistics, get_trainable
-from unlocked.forward_gradient.projection import project
-from unlocked.forward_gradient.span import compute_rounding_threshold
+from unlocked.forward_gradient.projection import compute_rounding_threshold, project
 from unlocked.vision.predsim import SIMILARITY, Predsim
 
 
@@ -39,21 +38,23 @@ def estimate(
         raise SettingError("guess", guess.name, "is beyond the paper's estimator: use `forward_gradient.estimate`")
 
     def loss_of(auxiliary: nn.Module, outputs: Tensor) -> Tensor:
-        prediction = loss(auxiliary(outputs), labels)
+        prediction = loss(auxiliary(outputs.clone()), labels)  # copies, as a layer may work in place
         return _predsim(auxiliary, outputs, labels, prediction) if isinstance(auxiliary, Predsim) else prediction
 
     with frozen_statistics(*blocks, *auxiliaries, *(guess_auxiliaries or ()), *(probes or ())):
-        features = [inputs]
+        features = [inputs.detach().requires_grad_(inputs.is_floating_point())]  # in case the first block is frozen
         for block in blocks:
-            features.append(block(features[-1]))
+            features.append(block(features[-1].clone()))
         global_loss = loss_of(auxiliaries[-1], features[-1])
         last = len(blocks) - 1
-        gradients = _gradients(global_loss, blocks[-1], f"blocks.{last}.")
-        gradients |= _gradients(global_loss, auxiliaries[-1], f"auxiliaries.{last}.")
+        # again, as earlier blocks may share its weights
+        last_loss = loss_of(auxiliaries[-1], blocks[-1](features[-2].detach().clone()))
+        gradients = _gradients(last_loss, blocks[-1], f"blocks.{last}.")
+        gradients |= _gradients(last_loss, auxiliaries[-1], f"auxiliaries.{last}.")
         for k, (before, after) in enumerate(pairwise(features[:-1]) if method.trains_blocks else ()):
             leaf = after.detach().requires_grad_()
             local_loss = loss_of(auxiliaries[k], leaf)
-            next_loss = loss_of(auxiliaries[k + 1], blocks[k + 1](leaf))
+            next_loss = loss_of(auxiliaries[k + 1], blocks[k + 1](leaf.clone()))
             sources = _gradient(global_loss, after), _gradient(local_loss, leaf), _gradient(next_loss, leaf)
             target = method.of_target.compute(*sources, **method.select_options("target"))
             guess_gradient = None
@@ -92,13 +93,14 @@ def _estimate_block(
     With `guess_gradient` None, the guess is noise.
     """
 
+    outputs = block(inputs.clone())
+
     def in_space(cotangent: Tensor) -> Tensors:
         if method.space == "activity":
             return {"output": cotangent}
         if method.is_averaged:
-            outputs = block(inputs)
-            return {name: _gradient(outputs, p, cotangent) for name, p in block.named_parameters()}
-        return contributions(block, inputs, cotangent)
+            return {name: _gradient(outputs, p, cotangent) for name, p in get_trainable(block).items()}
+        return contributions(block, inputs.clone(), cotangent)
 
     total = in_space(target)
     projected = _on_span if method.span else _project_jointly if method.per_block else _by_tensor
@@ -110,14 +112,15 @@ def _estimate_block(
             for name, part in projected(targets, guess, method).items():
                 total[name] = total.get(name, 0) + part / method.tangents
     if method.space == "activity":
-        return _gradients(block(inputs), block, prefix, total["output"])
-    used = _gradients(block(inputs), block, cotangent=target)
+        return _gradients(outputs, block, prefix, total["output"])
+    used = _gradients(outputs, block, cotangent=target)
     return {prefix + name: total[name] if method.is_averaged else total[name].sum(0) for name in used}
 
 
 def _draw_guesses(targets: Tensors, method: Method, draw: Draw) -> Tensors:
     options = method.select_options("guess")
-    return {name: method.of_guess.function(draw(t.shape, t.dtype, t.device), **options) for name, t in targets.items()}
+    drawn = {name: guesses.draw_like(draw, t, t.shape, t.dtype) for name, t in targets.items()}
+    return {name: method.of_guess.function(noise, **options) for name, noise in drawn.items()}
 
 
 def _by_tensor(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
@@ -127,10 +130,13 @@ def _by_tensor(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
 
 def _project_jointly(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
     """Project with one coefficient for all tensors together."""
+    if not targets:
+        return {}
     target, joined_guess = (torch.cat([side[name].flatten() for name in targets]) for side in (targets, guess))
     projected = project(target, joined_guess, per_sample=False, normalise=method.is_normalised)
     parts = projected.split([t.numel() for t in targets.values()])
-    return {name: part.reshape(targets[name].shape) for name, part in zip(targets, parts, strict=True)}
+    shaped = {name: part.reshape(targets[name].shape) for name, part in zip(targets, parts, strict=True)}
+    return {name: part if targets[name].is_complex() else part.real for name, part in shaped.items()}
 
 
 def _on_span(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
@@ -146,6 +152,8 @@ def _on_span(targets: Tensors, guess: Tensors, method: Method) -> Tensors:
 
 
 def _gradient(outputs: Tensor, inputs: Tensor, cotangent: Tensor | None = None) -> Tensor:
+    if not (outputs.requires_grad and inputs.requires_grad):
+        return torch.zeros_like(inputs)
     return torch.autograd.grad(outputs, inputs, cotangent, retain_graph=True, materialize_grads=True)[0]
 
 
@@ -153,7 +161,8 @@ def _gradients(outputs: Tensor, module: nn.Module, prefix: str = "", cotangent: 
     """Return the gradients of the module's parameters on which the outputs depend."""
     by_name = {
         prefix + name: torch.autograd.grad(outputs, p, cotangent, retain_graph=True, allow_unused=True)[0]
-        for name, p in module.named_parameters()
+        for name, p in get_trainable(module).items()
+        if outputs.requires_grad
     }
     return {name: gradient for name, gradient in by_name.items() if gradient is not None}
 
@@ -165,7 +174,7 @@ def contributions(block: nn.Module, inputs: Tensor, cotangent: Tensor) -> Tensor
     gradient at its outputs is backpropagated with the rows of all other samples set to zero.
     """
     names = {id(p): name for name, p in block.named_parameters()}
-    total = {name: p.new_zeros(len(inputs), *p.shape) for name, p in block.named_parameters()}
+    total = {name: p.new_zeros(len(inputs), *p.shape) for name, p in get_trainable(block).items()}
     uses: list[tuple[nn.Module, Tensor, Tensor]] = []
     layers = [layer for layer in block.modules() if get_trainable(layer, recurse=False)]
 

@@ -5,6 +5,7 @@ from typing import Any
 from torch import Tensor
 
 from unlocked.forward_gradient.passes import BlockPass, Tensors
+from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.spaces import Perturbation
 
 
@@ -17,9 +18,9 @@ class Relay:
     def pass_on(self, block_pass: BlockPass, labels: Any) -> None:
         """Called after the forward pass of each block."""
 
-    def defer(self, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
+    def defer(self, net: RepeatedPasses, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
         """Return 1 as a placeholder for a derivative that a later stage computes. `complete` applies the real one."""
         raise NotImplementedError
 
-    def complete(self, inputs: Tensor, labels: Any, gradients: Tensors, coefficients: Tensors) -> None:
+    def complete(self, net: RepeatedPasses, gradients: Tensors, coefficients: Tensors) -> None:
         """Hook after all blocks have their estimates. It may change `gradients` and `coefficients` in place."""

@@ -10,11 +10,11 @@ from functools import partial
 from typing import Any
 
 from torch import Tensor, nn
-from torch.utils._pytree import tree_leaves
 
 from unlocked._utils.signatures import read_signature
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.parts import ModelPart
+from unlocked.forward_gradient.torch_internals import tree_leaves
 from unlocked.vision.predsim import Predsim
 
 Side = dict[str, Any]

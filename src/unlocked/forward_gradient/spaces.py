@@ -4,7 +4,7 @@ A space converts a gradient at the block's output into vectors, keyed by name, a
 gradients.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import torch
@@ -13,6 +13,7 @@ from torch.func import functional_call
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import projection
+from unlocked.forward_gradient.guesses import Draw, draw_like
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import (
     NO_SAMPLE_GRADIENTS,
@@ -24,7 +25,13 @@ from unlocked.forward_gradient.passes import (
     pick_logits,
     uses_batch_statistics,
 )
-from unlocked.forward_gradient.per_sample import Contributions, Use, explain_unsupported, has_closed_form
+from unlocked.forward_gradient.per_sample import (
+    Contributions,
+    Use,
+    check_repeatable,
+    explain_unsupported,
+    has_closed_form,
+)
 from unlocked.forward_gradient.projection import scale
 
 type Vector = Any  # target or guess for one tensor of a space: a tensor, or `Contributions`
@@ -64,13 +71,20 @@ class AveragedWeight:
         """Convert the gradient `cotangent` at the block's output into vectors of the space, keyed by name."""
         return block_pass.fill_zeros(block_pass.parameter_gradients(cotangent))
 
-    def shapes(self, block_pass: BlockPass) -> dict[str, Sequence[int]]:
-        """Return the shapes of the tensors of the space, in the order in which random guesses are drawn."""
-        return {name: p.shape for name, p in block_pass.parameters.items()}
+    def draw_noise(self, block_pass: BlockPass, draw: Draw) -> Iterator[tuple[str, Tensor]]:
+        """Yield name and noise for each tensor of the space. It is only drawn when its turn comes."""
+        samples = block_pass.inputs.shape[: self.per_sample]
+        for name, parameter in block_pass.parameters.items():
+            yield name, draw_like(draw, parameter, samples + parameter.shape, block_pass.outputs.dtype)
 
     def inner(self, guess: Vector, others: Sequence[Vector]) -> list[Tensor]:
         """Return <G, V> for each V of `others`: (N,) in a per-sample space, else ()."""
         return [projection.inner(guess, other, self.per_sample) for other in others]
+
+    def fill_coefficient(self, block_pass: BlockPass, value: float) -> Tensor:
+        """Return a number in the shape of a coefficient."""
+        outputs = block_pass.outputs
+        return outputs.new_full(outputs.shape[: self.per_sample], value, dtype=outputs.dtype.to_real())
 
     def weigh(self, coefficient: Tensor, guess: Vector) -> Tensor:
         """Return the guess scaled by its coefficient. A subclass may also sum the result over the samples."""
@@ -99,7 +113,7 @@ class AveragedWeight:
         return Perturbation(outputs, at, {name: guess.to(at[name]) for name, guess in guesses.items()})
 
     def _perturb_by_amount(self, block_pass: BlockPass, outputs: Callable[[Tensor], Tensor]) -> Perturbation:
-        zeros = block_pass.outputs.new_zeros(len(block_pass.inputs) if self.per_sample else ())
+        zeros = self.fill_coefficient(block_pass, 0)
         return Perturbation(outputs, zeros, torch.ones_like(zeros))
 
 
@@ -117,8 +131,9 @@ class Activity(AveragedWeight):
     def to_vectors(self, block_pass: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
         return {"output": cotangent}
 
-    def shapes(self, block_pass: BlockPass) -> dict[str, Sequence[int]]:
-        return {"output": block_pass.outputs.shape}
+    def draw_noise(self, block_pass: BlockPass, draw: Draw) -> Iterator[tuple[str, Tensor]]:
+        outputs = block_pass.outputs
+        yield "output", draw_like(draw, outputs, outputs.shape, outputs.dtype)
 
     def gradients(self, block_pass: BlockPass, tensors: Tensors) -> Tensors:
         return block_pass.parameter_gradients(tensors["output"])
@@ -151,6 +166,8 @@ class PerSampleWeight(AveragedWeight):
         return {type(layer).__name__ for layer in unknown}
 
     def to_vectors(self, block_pass: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
+        for call in block_pass.calls:
+            check_repeatable(call)
         by_name = self._collect_contributions(
             block_pass, block_pass.backpropagate(cotangent, [call.outputs for call in block_pass.calls])
         )
@@ -172,9 +189,6 @@ class PerSampleWeight(AveragedWeight):
                 by_parameter_id[id(parameter)].uses.append(Use(call, local_name, parameter, at_outputs))
         return by_name
 
-    def shapes(self, block_pass: BlockPass) -> dict[str, Sequence[int]]:
-        return {name: (len(block_pass.inputs), *p.shape) for name, p in block_pass.parameters.items()}
-
     def inner(self, guess: Vector, others: Sequence[Vector]) -> list[Tensor]:
         if isinstance(guess, Contributions):
             return guess.inner(others)
@@ -191,6 +205,8 @@ class PerSampleWeight(AveragedWeight):
         return self.weigh(ones, vector)
 
     def perturb(self, block_pass: BlockPass, guesses: Mapping[str, Vector]) -> Perturbation:
+        for call in block_pass.calls:
+            check_repeatable(call)
         [(name, guess)] = guesses.items()
         moved = guess
         if isinstance(guess, Tensor):

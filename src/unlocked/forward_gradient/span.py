@@ -10,7 +10,8 @@ from collections.abc import Callable
 import torch
 from torch import Tensor
 
-from unlocked.forward_gradient.projection import upcast
+from unlocked.errors import SettingError
+from unlocked.forward_gradient.projection import compute_rounding_threshold, upcast
 
 CHUNK = 2**18  # values that are converted to float64 at once
 
@@ -24,6 +25,8 @@ def project(target: Tensor | Callable[[Tensor], Tensor], guesses: Tensor, cutoff
         guesses: The guesses, (N, ...). They may be dependent or zero.
         cutoff: Which directions are dropped, see `principal_directions`.
     """
+    if guesses.is_complex():
+        raise SettingError("span", True, "needs blocks with real outputs: end them with torch.view_as_real")
     # Features are taken in the order in which they lie in memory, which saves copies.
     order = [0, *sorted(range(1, guesses.dim()), key=guesses.stride, reverse=True)]
     shape = guesses.permute(order).shape
@@ -72,11 +75,6 @@ def principal_directions(rows: Tensor, cutoff: str = "rounding") -> Tensor:
         return directions
     weights: Tensor = (vectors[:, kept] / squares[kept].sqrt()).T.to(rows)
     return weights @ rows
-
-
-def compute_rounding_threshold(dtype: torch.dtype) -> float:
-    """Return the singular value of guesses of length 1 below which a direction is taken for their rounding error."""
-    return max(float(torch.finfo(dtype).eps ** (2 / 3)), 1e-6)
 
 
 def _gram(rows: Tensor) -> Tensor:

@@ -10,6 +10,7 @@ from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient import hugging_face, tracing
 from unlocked.forward_gradient.parts import Origin
 from unlocked.forward_gradient.passes import is_hugging_face
+from unlocked.forward_gradient.torch_internals import get_slots, list_hooks
 
 RESNET = ("conv1", "bn1", "relu", "maxpool", "layer1", "layer2", "layer3", "layer4", "avgpool", "fc")
 
@@ -91,12 +92,12 @@ def _list_units(model: nn.Module) -> dict[str, nn.Module]:
 
 
 def _list_children(module: nn.Module) -> dict[str, nn.Module]:
-    return {name: child for name, child in module._modules.items() if child is not None}
+    return {name: child for name, child in get_slots(module, "modules").items() if child is not None}
 
 
 def _is_plain(module: nn.Module, forward: object) -> bool:
     """Return whether calling the module runs this `forward`, and no hooks."""
-    has_hooks = module._forward_hooks or module._forward_pre_hooks
+    has_hooks = list_hooks(module, "forward", "forward_pre")
     return getattr(module.forward, "__func__", None) is forward and not has_hooks
 
 

@@ -8,12 +8,11 @@ import torch.distributed as dist
 import torch.distributed.nn.functional  # before there is a group, which it would keep alive until the process ends
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
-from torch.utils._pytree import tree_map_only
 
 from unlocked.errors import SettingError, format_with_type
 from unlocked.forward_gradient import division, side_inputs
-from unlocked.forward_gradient.forward_mode import compute_jvp
 from unlocked.forward_gradient.guesses import Draw
+from unlocked.forward_gradient.jvp_rules import compute_jvp
 from unlocked.forward_gradient.messages import Messages
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.module import ForwardGradient
@@ -22,15 +21,15 @@ from unlocked.forward_gradient.passes import (
     BlockPass,
     Loss,
     Tensors,
-    compute_auxiliary_loss,
     copy_if_modified,
     frozen_statistics,
     run_module,
-    zero_if_empty,
 )
 from unlocked.forward_gradient.relay import Relay
+from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.side_inputs import Side
 from unlocked.forward_gradient.spaces import Perturbation
+from unlocked.forward_gradient.torch_internals import get_slots, tree_map_only
 from unlocked.settings import plain
 
 _BY_BLOCK = ("blocks", "auxiliaries", "guess_auxiliaries")  # the parts of a state dict that are numbered by block
@@ -127,8 +126,8 @@ class Stage(ForwardGradient):
         for part in _BY_BLOCK:
             if (modules := getattr(self, part)) is not None:
                 setattr(self, part, _Numbered(modules, offset))
-        if offset and _GUESS_STATES in self._modules:
-            self.add_module(f"{_GUESS_STATES}_{offset}", self._modules.pop(_GUESS_STATES))
+        if offset and hasattr(self, _GUESS_STATES):
+            self.add_module(f"{_GUESS_STATES}_{offset}", get_slots(self, "modules").pop(_GUESS_STATES))
 
     def _load_from_state_dict(self, state: dict[str, Any], prefix: str, metadata: dict[str, Any], *rest: Any) -> None:
         keys = [key.removeprefix(prefix) for key in state if key.startswith(prefix)]
@@ -281,31 +280,31 @@ class _StageRelay(Relay):
         if block_pass.index == len(self._stage.blocks) - 1:
             self.send_outputs("backward", block_pass.outputs, labels)
 
-    def defer(self, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
-        with torch.no_grad(), frozen_statistics(self._stage):
-            self._tangents[self.offset + block_pass.index] = compute_jvp(
-                lambda moved: self._run_from(perturbation.outputs(moved), block_pass.index + 1),
-                perturbation.at,
-                perturbation.along,
-            )
-        return block_pass.outputs.new_ones(())
+    def defer(self, net: RepeatedPasses, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
+        def compute_outputs(moved: Any) -> Tensor:
+            with net.running("blocks", block_pass.index):
+                features = perturbation.outputs(moved)
+            return self._run_from(net, features, block_pass.index + 1)
 
-    def _run_from(self, features: Tensor, first: int, labels: Any = None) -> Tensor:
+        with frozen_statistics(self._stage):
+            tangent = compute_jvp(compute_outputs, perturbation.at, perturbation.along)
+        self._tangents[self.offset + block_pass.index] = tangent
+        return block_pass.outputs.real.new_ones(())
+
+    def _run_from(self, net: RepeatedPasses, features: Tensor, first: int) -> Tensor:
         """Run features through the blocks from the `first` on. The last stage returns the loss."""
-        for block in self._stage.blocks[first:]:
-            features = run_module(block, copy_if_modified(block, features))
-        if not self.is_last:
-            return features
-        return zero_if_empty(*compute_auxiliary_loss(self._stage.auxiliaries[-1], features, labels, self._stage.loss))
+        for index in range(first, len(net.blocks)):
+            features = net.run_block(index, copy_if_modified(net.blocks[index], features))
+        return net.compute_loss(len(net.blocks) - 1, features) if self.is_last else features
 
-    def complete(self, inputs: Tensor, labels: Any, gradients: Tensors, coefficients: Tensors) -> None:
+    def complete(self, net: RepeatedPasses, gradients: Tensors, coefficients: Tensors) -> None:
         if not _needs_tangents(self._stage.method):
             return
         messages = self._messages
         earlier = self.receive("tangents")[1] if messages.rank else []
-        with torch.no_grad(), frozen_statistics(self._stage):
+        with frozen_statistics(self._stage):
             by_stage = tree_map_only(
-                Tensor, lambda tangent: compute_jvp(lambda at: self._run_from(at, 0, labels), inputs, tangent), earlier
+                Tensor, lambda tangent: compute_jvp(lambda at: self._run_from(net, at, 0), net.inputs, tangent), earlier
             )
         if self.is_last:
             for stage, derivatives in enumerate(by_stage):

@@ -6,10 +6,10 @@ from itertools import pairwise
 from typing import Any
 
 from torch import Tensor, fx, nn
-from torch.utils._pytree import tree_map_only
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.recording import Recording, changes_in_place
+from unlocked.forward_gradient.torch_internals import get_slots, tree_map_only
 
 # Operations that read only shape and type of their first argument, or of the others.
 READS_SHAPE_OF_FIRST = {
@@ -94,7 +94,7 @@ class Path:
             operator.attrgetter(node.target)(self.recording.whole) if node.op in ("get_attr", "call_module") else None
         )
         layers = list(attribute.modules()) if isinstance(attribute, nn.Module) else []
-        learns = isinstance(attribute, nn.Parameter) or any(layer._parameters for layer in layers)
+        learns = isinstance(attribute, nn.Parameter) or any(get_slots(layer, "parameters") for layer in layers)
         names = " ".join([name, *(type(layer).__name__ for layer in layers)]).lower()
         is_random = any(word in names for word in ("drop", "rand", "draw", "bernoulli", "normal_"))
         changed = [node, *_find_changed_nodes(node)]

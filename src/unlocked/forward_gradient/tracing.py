@@ -22,6 +22,7 @@ from unlocked.forward_gradient import recording, stretches
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
 from unlocked.forward_gradient.recording import Answers, Recording
 from unlocked.forward_gradient.stretches import Path
+from unlocked.forward_gradient.torch_internals import get_slots
 
 REMEDY = "write its blocks as an nn.Sequential"
 
@@ -227,11 +228,11 @@ class Part(ModelPart):
         holder, _, last = name.rpartition(".")
         source = path.recording.whole.get_submodule(holder)
         value = getattr(source, last)
-        if last in source._modules or last in source._parameters or last in source._buffers:
+        if any(last in get_slots(source, kind) for kind in ("modules", "parameters", "buffers")):
             try:
                 return operator.attrgetter(name)(self)
             except AttributeError:
-                if last in source._parameters or (isinstance(value, nn.Module) and list(value.parameters())):
+                if isinstance(value, nn.Parameter) or (isinstance(value, nn.Module) and list(value.parameters())):
                     right = f"now uses {name.removeprefix('model.')}, which it did not when it was cut: split it again"
                     raise SettingError("model", type(self.shared.model).__name__, right) from None
         return value
