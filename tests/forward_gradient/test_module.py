@@ -289,7 +289,7 @@ def test_the_snippets_of_the_page_run(downloads: bool, tmp_path: Path, monkeypat
     page = (ROOT / "docs" / "forward_gradient.md").read_text()
     snippets = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
     names = {}
-    assert len(snippets) == 9
+    assert len(snippets) == 10
     monkeypatch.chdir(tmp_path)
     with mock.patch.dict(guesses.GUESSES), mock.patch.dict(targets.TARGETS):
         for snippet in snippets:
