@@ -67,7 +67,6 @@ def forget(tmp_path, monkeypatch):
             table.clear()
             table.update(entries)
         plugin_code.READ_AT_IMPORT.clear()
-        plugin_code.READ_IN_TRAINING.clear()
         for name in ("mine", "helper", "helper.part"):
             sys.modules.pop(name, None)
 
@@ -218,6 +217,7 @@ def test_edits_of_a_plugins_files_change_the_code_and_those_of_others_do_not(sta
             "lib/helper.py",
         ),
         ("import numpy; KEPT = numpy.loadtxt('lib/kept.txt')", "lib/kept.txt"),
+        ("import linecache; linecache.getlines('lib/other.py'); open('lib/kept.txt').close()", "lib/kept.txt"),
         ("open('log', 'a').write('x'); from helper import part", "lib/kept.txt"),
     ],
 )
@@ -229,12 +229,12 @@ def test_whatever_a_plugin_imports_or_opens_is_in_its_code(statement, file, forg
         return replace(paper, guess="own").code
 
     ((paper, _),) = list_pairs(plan_of("", f"{GUESS} with guess=ntk"))
-    for name in ("helper/__init__.py", "lib/helper.py", "lib/kept.txt"):
+    for name in ("helper/__init__.py", "lib/helper.py", "lib/kept.txt", "lib/other.py"):
         Path(name).parent.mkdir(exist_ok=True)
         Path(name).write_text("1")
     Path("helper/part.py").write_text("import pathlib; KEPT = pathlib.Path('lib/kept.txt').read_text()")
     first = code_after("mine.py", f"{HEAD}{statement}\nguesses.register(guesses.Guess('own', function=abs))")
-    assert code_after("lib/other.py", "1") == first
+    assert code_after("lib/other.py", "2") == first
     assert code_after(file, "2") != first
 
 

@@ -32,7 +32,7 @@ UNREADABLE = "?"  # starts the random digest of what has no file
 READ_AT_IMPORT: Reads = defaultdict(dict)
 READ_IN_TRAINING: Reads = defaultdict(dict)
 _SYSTEM = [*map(Path, ("/proc", "/sys", "/dev", "/etc")), Path(sysconfig.get_path("stdlib")).resolve()]
-_WATCHING: list[Reads] = []  # the last one is told what is read
+_WATCHING: list[tuple[Reads, set[tuple[Path, Path]]]] = []  # of each open `watching`: its result, and what it has seen
 _WRITTEN: set[Path] = set()  # a plugin's own logs and caches
 _DIGESTS: dict[int, tuple[object, str]] = {}  # by the id of a registered object, which is kept so that it stays its own
 
@@ -61,7 +61,7 @@ def _hash_file(path: Path) -> str:
 def watching(reads: Reads) -> Iterator[None]:
     """Add to `reads` the files that a user's code reads inside this context, itself or through a library's function."""
     _add_hook()
-    _WATCHING.append(reads)
+    _WATCHING.append((reads, set()))
     try:
         yield
     finally:
@@ -77,23 +77,25 @@ def _note_open(event: str, arguments: tuple[Any, ...]) -> None:
     if event != "open" or not _WATCHING or isinstance(arguments[0], int) or not (reader := _find_reader()):
         return
     name, _, flags = arguments
+    reads, seen = _WATCHING[-1]
     path = Path(os.fsdecode(name)).resolve()
     if path.parent.name == "__pycache__" and path.name.count(".") == 2:  # it is read in place of its source
         path = Path(importlib.util.source_from_cache(path))
     if flags & (os.O_WRONLY | os.O_CREAT):
         _WRITTEN.add(path)
-    elif path not in _WATCHING[-1][reader] and path not in _WRITTEN and not _is_installed(path):
-        _WATCHING[-1][reader][path] = _hash_file(path) if path.is_file() else ""
+    elif (reader, path) not in seen and path not in _WRITTEN and not _is_installed(path):
+        seen.add((reader, path))
+        reads[reader][path] = _hash_file(path) if path.is_file() else ""
 
 
 def _find_reader() -> Path | None:
-    """Return the user's file that is opening another; None if this package is, or a library that is being imported."""
+    """Return the user's file that is opening another; None for this package, a library's import, or a traceback."""
     for frame, _ in itertools.islice(traceback.walk_stack(sys._getframe()), 2, None):  # after the hook's own
         if not (name := frame.f_code.co_filename).startswith("<"):
             path = Path(name).resolve()
             if not _is_installed(path):
                 return path
-            if path.is_relative_to(PACKAGE) or frame.f_code.co_name == "<module>":
+            if path.is_relative_to(PACKAGE) or frame.f_code.co_name == "<module>" or path.name == "linecache.py":
                 break
     return None
 
