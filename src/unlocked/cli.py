@@ -103,7 +103,7 @@ OPTIONS: dict[str, dict[str, Any]] = {  # arguments of `add_argument` by option
     "--pending": {**FLAG, "help": "if an item lacks runs, write a placeholder that says so instead of failing"},
     "run": {"metavar": "RUN", "help": "id of a finished run, yours or shipped, or the folder of its record"},
     "--alone": {**FLAG, "help": "run in this process, not in a fork of the workflow's preloaded process"},
-    "--serve": {"type": int, "metavar": "NUMBER", "help": "run commands from workflow jobs, sent to this socket"},
+    "socket": {"type": int, "metavar": "SOCKET", "help": "file descriptor of the socket to which jobs connect"},
 }
 
 
@@ -241,8 +241,6 @@ def curves(arguments: argparse.Namespace) -> int:
 
 def item(arguments: argparse.Namespace) -> int:
     """Create figures and tables from the recorded and the shipped runs."""
-    if arguments.serve is not None:
-        return fork_server.serve(arguments.serve, main)
     plan = read_plan(arguments, arguments.names)
     return max(run_command(partial(draw_item, plan, name), arguments) for name in arguments.names)
 
@@ -257,6 +255,11 @@ def draw_item(plan: Plan, name: str, arguments: argparse.Namespace) -> None:
             raise
         print(*write_placeholder(plan.item(name), read_sources(arguments, arguments.names)), sep="\n")
     tell_workflow(item=name)
+
+
+def serve(arguments: argparse.Namespace) -> None:
+    """Run the jobs of a workflow in forks of one preloaded process. The workflow starts this itself."""
+    fork_server.serve(arguments.socket, main)
 
 
 def runs(arguments: argparse.Namespace) -> None:
@@ -371,7 +374,8 @@ GROUPS: dict[str, dict[Action, str]] = {  # commands by purpose, with their opti
     "for maintainers": {
         docs: f"{RECORDED} --write",
         bench: "name --turns --width --json",
-        item: f"names {RECORDED} --pending --serve",
+        item: f"names {RECORDED} --pending",
+        serve: "socket",
     },
 }
 COMMANDS = {action: options.replace("|", " ") for group in GROUPS.values() for action, options in group.items()}

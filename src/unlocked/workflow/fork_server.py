@@ -57,7 +57,7 @@ def start(listener: socket.socket, pickled_plan: bytes) -> None:
         select.select([listener], [], [])
         number = listener.fileno()
         own = os.environ | {"OMP_NUM_THREADS": "1", ADDRESS: ""}  # a process with threads cannot fork safely
-        line = [sys.executable, "-m", "unlocked", "item", "all", "--serve", str(number)]
+        line = [sys.executable, "-m", "unlocked", "serve", str(number)]
         # A new session, so that an interrupt at the terminal reaches each fork only once, through its job.
         process = subprocess.Popen(line, stdin=subprocess.PIPE, env=own, pass_fds=[number], start_new_session=True)
     atexit.register(process.communicate)
@@ -66,15 +66,15 @@ def start(listener: socket.socket, pickled_plan: bytes) -> None:
         process.stdin.flush()  # type: ignore[union-attr]
 
 
-def serve(number: int, act: Command) -> int:
-    """Run the preloaded process: fork for every job that connects, until standard input is closed. Returns 0.
+def serve(number: int, act: Command) -> None:
+    """Run the preloaded process: fork for every job that connects, until standard input is closed.
 
     `number` is the file descriptor of the listening socket. `act` runs a command.
     """
     try:
         PRELOADED.append(pickle.load(sys.stdin.buffer))
     except EOFError, pickle.UnpicklingError:  # the workflow has ended
-        return 0
+        return
     allocator.keep_freed_memory()  # for the forks, which inherit it
     revision.loaded_sources()
     (learned, teach) = socket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -90,7 +90,6 @@ def serve(number: int, act: Command) -> int:
         os.kill(pid, signal.SIGTERM)
     for pid in forks:
         os.waitpid(pid, 0)
-    return 0
 
 
 def fork(listener: socket.socket, act: Command, teach: socket.socket) -> set[int]:
