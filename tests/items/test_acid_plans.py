@@ -9,7 +9,8 @@ from unlocked.papers.acid.cluster import CLUSTER
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
 from unlocked.planning.sheet import SCALES
-from unlocked.report.sources import FIGURES, read_runs
+from unlocked.report.runs_table import read_runs
+from unlocked.report.sources import FIGURES
 from unlocked.settings import flatten
 
 NUMBERED = [*(f"acid_figure_{k}" for k in range(1, 8)), *(f"acid_table_{k}" for k in range(1, 7))]

@@ -1,6 +1,7 @@
 """Tests that what people stored for removed figures, tables and studies still opens."""
 
-from unlocked.report.sources import FIGURES, read_runs
+from unlocked.report.runs_table import read_runs
+from unlocked.report.sources import FIGURES
 from unlocked.store import archive
 
 

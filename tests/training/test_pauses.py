@@ -19,7 +19,8 @@ from unlocked.planning.plan import Plan
 from unlocked.record import load_model
 from unlocked.report import runs_table
 from unlocked.report.pending import note_restarts
-from unlocked.report.sources import Sources, read_runs
+from unlocked.report.runs_table import read_runs
+from unlocked.report.sources import Sources
 from unlocked.store import checkpoints, integrity, record
 from unlocked.training import checkpoint, pause, runner
 
