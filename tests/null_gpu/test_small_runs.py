@@ -139,7 +139,8 @@ def estimate_in_forward_mode(layer, space):
     layers = torch.nn.ModuleList(LAYERS[layer]() for _ in range(2)).cuda()
     heads = torch.nn.ModuleList(torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(80, 3)) for _ in layers).cuda()
     batch = torch.zeros(6, 5, 16, device="cuda"), torch.zeros(6, dtype=torch.long, device="cuda")
-    gradients = estimate(layers, heads, *batch, Method("global", "local", space, mode="forward_mode")).gradients
+    with mock.patch("unlocked.forward_gradient.repeated_passes.differ", return_value=False):  # results are garbage here
+        gradients = estimate(layers, heads, *batch, Method("global", "local", space, mode="forward_mode")).gradients
     return {name for name, _ in layers.named_parameters("blocks")} - gradients.keys()
 
 
