@@ -8,7 +8,7 @@ methods:
   all-reduce: { method: allreduce }
   quasi-global (ours): { method: quasi_global, optim.momentum: 0, tune: { options.beta: [0.5, 0.9] } }
 vary: { workers: [8, 32] }
-tune: { optim.lr: [0.04, 0.2, 1.0] }
+tune: { optim.lr: [0.1, 0.5, 2.5] }
 measures: [test_accuracy, communications_to_target]
 target: { test_accuracy: 90 }
 curves: { test_accuracy: [communications, time] }

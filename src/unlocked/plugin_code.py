@@ -91,11 +91,13 @@ def _note_open(event: str, arguments: tuple[Any, ...]) -> None:
 def _find_reader() -> Path | None:
     """Return the user's file that is opening another; None for this package, a library's import, or a traceback."""
     for frame, _ in itertools.islice(traceback.walk_stack(sys._getframe()), 2, None):  # after the hook's own
+        if frame.f_globals.get("__name__") == "linecache":
+            break
         if not (name := frame.f_code.co_filename).startswith("<"):
             path = Path(name).resolve()
             if not _is_installed(path):
                 return path
-            if path.is_relative_to(PACKAGE) or frame.f_code.co_name == "<module>" or path.name == "linecache.py":
+            if path.is_relative_to(PACKAGE) or frame.f_code.co_name == "<module>":
                 break
     return None
 
