@@ -48,7 +48,7 @@ def family(process: subprocess.Popen) -> dict[str, list[psutil.Process]]:
         with suppress(psutil.Error):
             words = {*child.cmdline()}
             above = {*child.parent().cmdline()}
-            kind = "a job" if {"unlocked", "train"} <= words else "the warm process" if "--serve" in words else ""
+            kind = "a job" if {"unlocked", "train"} <= words else "the warm process" if "serve" in words else ""
             if kind and words != above:
                 found[kind].append(child)
             elif kind:
