@@ -115,7 +115,7 @@ def test_without_the_extra_a_command_says_what_to_install(wheel: Path, python: C
     hidden = f"import sys; sys.modules |= dict.fromkeys({list_optional_modules(wheel)!r})"
     call = "from unlocked import cli; [print(cli.main(line.split()), file=sys.stderr) for line in {0!r}]"
     words = {"data": "data digits", "train": "train my.yaml", "item": "item acid_figure_1", "evaluate": "evaluate run"}
-    words["study"] = "study my.yaml"
+    words |= {"study": "study my.yaml", "serve": "serve 3"}
     lines = [words.get(action.__name__, action.__name__) for action in cli.COMMANDS if action is not cli.bench]
     done = python("-c", f"{hidden}; {call.format(lines)}")
     said = done.stderr.splitlines()
