@@ -30,8 +30,9 @@ def test_a_run_steps_evaluates_pauses_and_resumes_in_its_memory(name, setup, is_
     steps = [leg["step"] for leg in outcome["summary"]["provenance"]["legs"]]
     assert steps == ["fused and replayed" if is_compiled else "plain"] * 2, outcome["said"]
     assert not outcome["warnings"]
-    if run.processes == 1:
-        assert 1 <= (run.estimate().memory_mb - PROCESS_MB) / outcome["reserved_mb"] <= 1.3
+    if run.processes == 1:  # the peak depends on the order in which steps and evaluations reserve their blocks
+        reserved = max(outcome["reserved_mb"], on_gpu(take_steps, run)["reserved_mb"])
+        assert 1 <= (run.estimate().memory_mb - PROCESS_MB) / reserved <= 1.3
 
 
 @pytest.mark.long

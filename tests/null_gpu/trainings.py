@@ -98,8 +98,8 @@ def take_steps(run):
     recorder.reset_peak_memory(run.device)
     training = runner.build_training(run, invent_data(run))
     training.measure(0)
-    steps = training.advance(0, 0)
-    for _ in itertools.islice(steps, 8 if run.get("graph") else 2):
+    steps = itertools.chain.from_iterable(training.advance(span, 0) for span in range(training.spans))
+    for _ in itertools.islice(steps, 8 if run.get("graph") and run.workers > 16 else 2):
         pass
     before = null_gpu.read_counts()
     next(steps)

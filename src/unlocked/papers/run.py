@@ -25,24 +25,29 @@ from unlocked.vision.data import AUGMENTATIONS, DATASETS, Description, describe_
 from unlocked.vision.data.registry import choose_data_set
 from unlocked.vision.networks import check_width
 
-# THROUGHPUT: sustained multiply-accumulates per second in training. OVERHEAD: fixed seconds per gradient. For one CPU
-# core (measured with the small nets here and ResNet-18 at width 1) and for one data-centre GPU (not measured; assumes
-# float32 with TF32).
-THROUGHPUT = {"cpu": 2.0e10, "cuda": 1.5e13}
+# Sustained multiply-accumulates per second of one CPU core (measured with the small nets here and ResNet-18 at width 1)
+# and of an H200: in evaluations, and in the compiled step by precision (benchmarks/results/gpu.md).
+THROUGHPUT = {"cpu": 2.0e10, "cuda": 3.0e13}
+STEP_THROUGHPUT = {"float32": 6.0e13, "bfloat16_backward": 8.5e13, "bfloat16": 1.1e14}  # the second is interpolated
+COMPILING_SECONDS = 60  # of a step that is not in torch's cache: ResNet-18 takes half, the cell 92.0 twice as long
 MOST = 1_000_000_000  # upper bound of integer settings without a narrower range
-OVERHEAD = {"cpu": 4.0e-4, "cuda": 4.0e-3}
 DECODING = 6.0e-3  # seconds in which one core decodes and crops a JPEG of ImageNet's usual size, 500 × 375 (measured)
 WORTH_COMPILING = 1000  # gradients; in shorter runs, compiling takes longer than it saves
-PROCESS_MB = 600  # memory of a process that has imported torch
+PROCESS_MB = 600  # memory of a process that has imported torch, and of its context on a GPU
 
 
 @dataclass(frozen=True)
 class CostEstimate:
-    """The expected cost of a run, for schedulers and readers. Accurate to a factor of about two."""
+    """The expected cost of a run, for schedulers and readers. Accurate to a factor of about two.
+
+    On a GPU, `seconds` are those of an H200, and `memory_mb` is `PROCESS_MB` and what torch reserves on the card, at
+    the papers' sizes at most a third too much. `spare_mb` of it are given up on a smaller card.
+    """
 
     gradients: int
     seconds: float
     memory_mb: int
+    spare_mb: int = 0
 
 
 @dataclass(frozen=True)
@@ -268,6 +273,16 @@ class Run(Settings):
         """Estimate the time and memory that the run needs."""
         raise NotImplementedError
 
+    @property
+    def total_gradients(self) -> int:
+        """Number of gradients over all workers."""
+        return 0
+
+    @property
+    def step_throughput(self) -> float:
+        """The multiply-accumulates per second of the run's steps, where Python keeps up."""
+        return THROUGHPUT["cpu"] if self.device == "cpu" else STEP_THROUGHPUT[self["runtime.precision"]]
+
     def decoding_seconds(self, images: float) -> float:
         """Estimate the time in which the run's threads decode so many images; 0 if its data are kept in memory.
 
@@ -301,7 +316,7 @@ class Run(Settings):
         """Whether `runtime.compile` asks for the compiled step, by its value or by default."""
         is_asked = getattr(self.runtime, "compile", False)
         if is_asked is None:
-            return self.device != "cpu" and getattr(self, "total_gradients", 0) >= WORTH_COMPILING
+            return self.device != "cpu" and self.total_gradients >= WORTH_COMPILING
         return is_asked
 
     @property

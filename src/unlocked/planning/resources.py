@@ -15,6 +15,7 @@ lazy from unlocked.planning import gpus
 
 MEMORY_MARGIN = 2.0  # factor on the estimate, which is accurate to a factor of about two
 TIME_MARGIN = 3.0
+GPU_TIME_MARGIN = 8.0  # the estimate is that of an H200, and the cluster may have slower cards
 STARTING_MINUTES = 10  # for the first import of torch from a network file system, and for loading the data
 MOST_DAYS = 30  # longest estimated duration of a run that is not refused
 LIMITS = [
@@ -43,12 +44,13 @@ def estimate_job(runs: Sequence[Run], attempt: int = 1) -> Resources:
     Memory and time grow with every attempt, so that a job that ran out of them can succeed when it is repeated.
     """
     costs = [run.estimate() for run in runs]
-    minutes = sum(cost.seconds for cost in costs) / 60
+    has_gpu = any(run.device != "cpu" for run in runs)
+    minutes = (GPU_TIME_MARGIN if has_gpu else TIME_MARGIN) * sum(cost.seconds for cost in costs) / 60
     return Resources(
         threads=max((run.processes * run.runtime.threads for run in runs), default=1),
         mem_mb=SNAKEMAKE_MB + round(attempt * MEMORY_MARGIN * max((cost.memory_mb for cost in costs), default=0)),
-        runtime=attempt * (STARTING_MINUTES + round(TIME_MARGIN * minutes)),
-        gpu=int(any(run.device != "cpu" for run in runs)),
+        runtime=attempt * (STARTING_MINUTES + round(minutes)),
+        gpu=int(has_gpu),
         tasks=max((run.processes for run in runs), default=1),
         task_gpus=max((run.processes * (run.device != "cpu") for run in runs), default=0),
     )
@@ -80,14 +82,15 @@ def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
     cost = run.estimate()
     available = measure_main_memory()
     cores = os.cpu_count() or 1
-    needed = cost.memory_mb * 2**20 * processes / run.processes
+    needed = (cost.memory_mb - cost.spare_mb) * 2**20 * processes / run.processes
     force = "or --runtime force=true"
     if run.device != "cpu":
-        on_gpu = needed - PROCESS_MB * 2**20 * processes
-        needed -= on_gpu - (run.data_set.bytes if run.data_set else 0)  # images pass through main memory
-        if on_gpu > (gpu_memory := gpus.measure_memory(run.device, processes)):
-            right = f"takes about {human_bytes(on_gpu)} of GPU memory, {run.device} has {human_bytes(gpu_memory)}"
-            raise SettingError("run", run.id, f"{right}: make it smaller, {force}")
+        if needed > (gpu_memory := gpus.measure_memory(run.device, processes)):
+            right = f"takes about {human_bytes(needed)} of GPU memory, {run.device} has {human_bytes(gpu_memory)}"
+            advice = "make it smaller, try compile=false" if run.is_compiled else "make it smaller"
+            raise SettingError("run", run.id, f"{right}: {advice}, {force}")
+        images = run.data_set.bytes if run.data_set else 0  # they pass through main memory
+        needed = PROCESS_MB * 2**20 * processes + images
     if run.runtime.threads > cores:
         raise SettingError(
             "runtime.threads", run.runtime.threads, f"this machine has {cores} cores: use as many, {force}"

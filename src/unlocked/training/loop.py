@@ -6,6 +6,8 @@ request, a pause, a kill, a loss that is nan or infinite) is handled here.
 
 import time
 
+import torch
+
 from unlocked._utils.console import say
 from unlocked.papers.base import Training
 from unlocked.planning.shipped_files import UNFINISHED
@@ -98,6 +100,7 @@ class _Loop:
         """Evaluate and record. An evaluation changes the state, so one that may be cut short follows a checkpoint."""
         if self.pause.threatens_evaluation() and (not spans or self.checkpoint.age > GRACE_SECONDS):
             self.checkpoint.save(self.span, self.done)
+        torch.cuda.empty_cache()  # the steps' blocks do not fit an evaluation's tensors, which would come on top
         with self.checkpoint.plugins.unchanged(), self.pause.limit_evaluation():
             measured = self.training.measure(spans)
         self.recorder.log(measured)

@@ -163,6 +163,13 @@ def cost(
     return Cost(linear + kernels, linear + macs, activations)
 
 
+def count_evaluation_values(name: str, size: int, width: float, stride: int | None = None) -> float:
+    """Return the floats that torch reserves on a GPU to evaluate 512 images: nearly five times the first layer's."""
+    is_strided = (stride or STEMS["small" if size <= SMALL_IMAGE else "original"]) > 1
+    pixels = (size / (2 if is_strided else 1)) ** 2 if NETWORKS[name].law.maps else 1
+    return 4.8 * 512 * NETWORKS[name].thinnest * width * pixels
+
+
 def check_width(name: str, width: float) -> None:
     """Raise `SettingError` if a layer of the network would have no channels at this width."""
     scale_channels(NETWORKS[choose("model", name, NETWORKS)].thinnest, width)
