@@ -143,16 +143,16 @@ class Checkpoint:
         if self._writing and self._writing.done():
             self.wait()
         if stop or self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
-            self.save(span, done, trains_on=not stop)
+            self.save(span, done, may_copy=not stop)
         if stop:
             raise Interrupted(stop)
 
-    def save(self, span: int, done: int, trains_on: bool = True) -> None:
+    def save(self, span: int, done: int, may_copy: bool = True) -> None:
         """Save a checkpoint. A GPU with room copies the state, and trains on while a thread writes it: see `wait`."""
         self.wait()
         state = self._collect_state(span, done)
         run = self.recorder.run
-        if trains_on and self._has_room_for_copy:
+        if may_copy and self._has_room_for_copy:
             state |= {key: copy.deepcopy(state[key]) for key in ("training", "plugins")}
             stream = torch.cuda.Stream(run.device)
             stream.wait_stream(torch.cuda.current_stream(run.device))
@@ -163,14 +163,15 @@ class Checkpoint:
 
     @functools.cached_property
     def _has_room_for_copy(self) -> bool:
-        """Whether the state is on a GPU on which all tensors would fit a second time.
+        """Whether the state is on a GPU on which all tensors would fit a second time, also at the peak so far.
 
-        It is asked only once: later, torch keeps the first copy's memory for the next one, and none of it looks free.
+        It is asked only once, after some steps: later, the first copy is part of the peak.
         """
         run = self.recorder.run
         if run.device == "cpu" or run.processes > 1:
             return False
-        return bool(ROOM * torch.cuda.memory_allocated(run.device) < torch.cuda.mem_get_info(run.device)[0])
+        released = torch.cuda.max_memory_reserved(run.device) - torch.cuda.memory_reserved(run.device)
+        return bool(ROOM * torch.cuda.memory_allocated(run.device) < torch.cuda.mem_get_info(run.device)[0] - released)
 
     def wait(self) -> None:
         """Wait for the checkpoint that is being written, if there is one, and raise the error of its thread."""

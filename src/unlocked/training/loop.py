@@ -75,7 +75,7 @@ class _Loop:
             if self.pause.is_due(self.recorder.gradients, is_evaluated=True):
                 break
             self.checkpoint.save_if_due(self.span, 0)
-        self.checkpoint.save(self.span, self.done, trains_on=False)
+        self.checkpoint.save(self.span, self.done, may_copy=False)
         return UNFINISHED
 
     def _advance(self) -> bool:
@@ -99,7 +99,7 @@ class _Loop:
     def _evaluate(self, spans: int) -> None:
         """Evaluate and record. An evaluation changes the state, so one that may be cut short follows a checkpoint."""
         if self.pause.threatens_evaluation() and (not spans or self.checkpoint.age > GRACE_SECONDS):
-            self.checkpoint.save(self.span, self.done)
+            self.checkpoint.save(self.span, self.done, may_copy=bool(spans))
         torch.cuda.empty_cache()  # the steps' blocks do not fit an evaluation's tensors, which would come on top
         with self.checkpoint.plugins.unchanged(), self.pause.limit_evaluation():
             measured = self.training.measure(spans)
