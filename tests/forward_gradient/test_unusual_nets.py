@@ -309,3 +309,18 @@ def test_a_forward_of_its_own_that_cannot_be_traced_is_refused() -> None:
 
     with pytest.raises(SettingError, match="cannot be traced"):
         split(Net(nn.Linear(6, 8), nn.Linear(8, 4)), at=1)
+
+
+@pytest.mark.parametrize("mode", ["projection", "forward_mode", "finite_differences"])
+def test_a_penalty_on_the_weights_within_the_loss_is_refused(mode):
+    blocks, auxiliaries = [nn.Linear(4, 4), nn.Linear(4, 4)], [nn.Linear(4, 3), nn.Linear(4, 3)]
+
+    def penalised(logits, labels):
+        return nn.functional.cross_entropy(logits, labels) + blocks[0].weight.square().sum()
+
+    net = ForwardGradient(blocks, auxiliaries, Method("global", "random", "weight", mode=mode), loss=penalised)
+    with pytest.raises(SettingError, match="penalised"):
+        net.backward(torch.randn(6, 4), torch.arange(6) % 3)
+    blocks[0].weight.requires_grad_(False)
+    net.backward(torch.randn(6, 4), torch.arange(6) % 3)
+    assert blocks[1].weight.grad is not None

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from numbers import Real
 from typing import Any
-from weakref import WeakSet
+from weakref import WeakKeyDictionary, WeakSet
 
 import torch
 from torch import Tensor, nn
@@ -29,6 +29,7 @@ Loss = Callable[[Tensor, Any], Tensor]  # (logits, labels) -> mean loss over the
 Tensors = dict[str, Tensor]
 NO_SAMPLE_GRADIENTS = "so per-sample weight gradients are not known; take averaged, or activity"
 CHECKED: WeakSet[nn.Module] = WeakSet()  # modules that `check_no_foreign_leaves` has checked
+CHECKED_LOSSES: WeakKeyDictionary[nn.Module, int] = WeakKeyDictionary()  # the id of each auxiliary net's checked loss
 # Layers that leave their inputs as they are, and whose outputs are new tensors
 NOT_IN_PLACE = (
     *(nn.Linear, nn.Conv1d, nn.Conv2d, nn.Conv3d, nn.Embedding, nn.AdaptiveAvgPool2d, nn.MaxPool2d, ResidualBlock),
@@ -208,6 +209,21 @@ def check_no_foreign_leaves(kind: str, module: nn.Module, inputs: Tensor, output
     CHECKED.add(module)
 
 
+def check_loss_reads_no_weights(loss: Loss, auxiliary: nn.Module, logits: Tensor, mean_loss: Tensor) -> None:
+    """Raise `SettingError` if a loss reads trainable tensors to which it gives no gradient, as a penalty does.
+
+    A loss that has passed with this auxiliary net is not checked again.
+    """
+    if mean_loss.grad_fn is None or CHECKED_LOSSES.get(auxiliary) == id(loss):
+        return
+    own = [*find_leaves(logits), *auxiliary.parameters(), *(loss.parameters() if isinstance(loss, nn.Module) else ())]
+    if not {*map(id, own)}.issuperset(map(id, find_leaves(mean_loss))):
+        problem = "reads weights that get no gradient from it"
+        right = "call a penalty's own `.backward()`, make the loss a module with its parameters, or detach them"
+        raise SettingError("loss", getattr(loss, "__name__", type(loss).__name__), f"{problem}: {right}")
+    CHECKED_LOSSES[auxiliary] = id(loss)
+
+
 def find_leaves(outputs: Tensor) -> Iterator[Tensor]:
     """Yield the tensors at which a backward pass from `outputs` ends."""
     waiting = [get_gradient_edge(outputs).node] if outputs.requires_grad else []
@@ -282,6 +298,7 @@ def run_head(
         check_no_foreign_leaves("auxiliary", auxiliary, leaf, logits)
     if mean_loss.numel() != 1:
         raise SettingError("loss", tuple(mean_loss.shape), "must be one number for a batch, the mean over it")
+    check_loss_reads_no_weights(loss, auxiliary, logits, mean_loss)
     if logits.requires_grad and not mean_loss.requires_grad:
         right = "has no gradient: take mode = finite_differences, with None for all auxiliary nets and the classifier"
         raise SettingError("loss", getattr(loss, "__name__", type(loss).__name__), right)
