@@ -1,7 +1,6 @@
 """The catalogue of runs: what there is of each, where, and what the rest would cost. Needs no pandas or torch."""
 
 import functools
-import glob
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping
@@ -12,28 +11,16 @@ from typing import Literal
 
 from unlocked._utils import csv_reader, paths
 from unlocked.errors import SettingError
-from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning import shipped_files
 from unlocked.planning.config import read_yaml
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.plugin_code import UNREADABLE
 from unlocked.store import checkpoints, images, integrity, migrations, provenance
+from unlocked.store.folders import CHECKPOINT, RECORD, list_folders
 from unlocked.store.remarks import find_remark
 
 START_UP_SECONDS = 0.5  # estimated core seconds that a training's job takes besides the training
-RUN_ID = re.compile(r"(?!damaged-).+-[0-9a-f]{8}")
-_RECORD = "*[0-9a-f]/summary.json"
-_CHECKPOINT = "*/checkpoint-*.pt"
-_ANY_WORK = ("*/summary.json", "*[0-9a-f]/history.parquet", _CHECKPOINT)
-
-
-def list_folders(results: Path, scale: str | None = None, holding: Collection[str] = _ANY_WORK) -> list[Path]:
-    """Return the record's folder of every run that has a record or a checkpoint, intact or not. Needs no plan."""
-    patterns = [f"{glob.escape(scale) if scale else '*'}/{paper}/{file}" for paper in PAPERS for file in holding]
-    places = (os.path.dirname(path) for pattern in patterns for path in glob.glob(pattern, root_dir=results))
-    names = {place.removesuffix(checkpoints.PARTIAL).removesuffix(checkpoints.KEPT) for place in places}
-    return [results / name for name in sorted(names) if RUN_ID.fullmatch(os.path.basename(name))]
 
 
 def find_folder(results: Path, run_id: str) -> Path | None:
@@ -74,7 +61,7 @@ class Catalogue:
             for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients"))
         ]
         recorded, begun = (
-            {path.name for path in list_folders(results, plan.scale.name, [file])} for file in (_RECORD, _CHECKPOINT)
+            {path.name for path in list_folders(results, plan.scale.name, [file])} for file in (RECORD, CHECKPOINT)
         )
         variants = plan.find_variants([*recorded, *begun, *(row["run"] for row, _ in rows)])
         self.variants = {name: [run.id for run in runs] for name, runs in variants.items()}  # in lower precisions

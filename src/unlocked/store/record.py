@@ -28,7 +28,7 @@ from unlocked.planning.migrations import FORMAT, NewerFormatError
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.settings import flatten
 from unlocked.store import checkpoints, integrity, migrations
-from unlocked.store.catalogue import RUN_ID, list_folders
+from unlocked.store.folders import RUN_ID, list_folders
 from unlocked.store.provenance import NULL_GPU
 from unlocked.store.remarks import find_remark
 
