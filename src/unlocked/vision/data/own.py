@@ -164,7 +164,7 @@ class OwnImages(images.EncodedImages):
             part = Encoded(part.files[:: -(-len(part.files) // CHECKED_SAMPLES)], part.classes)
         sample = [*viewer.read_headers(itertools.islice(part.contents(), CHECKED_SAMPLES))]
         half = len(sample) / 2
-        if not self.about.legacy and sum(viewer.is_blanked(image, self.window) for image in sample) > half:
+        if not self.about.legacy and sum(viewer.is_blank_when_decoded(image, self.window) for image in sample) > half:
             right = "give transparent ones a background, or stretch the values of deep ones"
             raise DataError(f"{self.source}: most images are nearly blank in 8 bits on white: {right}")
         if sum(max(image.size) > 2 * min(image.size) for image in sample) > half:

@@ -100,7 +100,7 @@ def choose_window(images: Iterable[Image.Image]) -> Window:
     return black, max(high, black + 1)
 
 
-def is_blanked(image: Image.Image, window: Window) -> bool:
+def is_blank_when_decoded(image: Image.Image, window: Window) -> bool:
     """Return whether an image that was just opened is nearly blank because of its transparency or its depth."""
     has_16_bits = ";16" in str(getattr(image, "tile", ""))  # of colours, Pillow reads only the upper 8
     if not (has_16_bits or has_high_bit_depth(image) or _is_transparent(image)):
