@@ -36,7 +36,7 @@ from unlocked.training import runner
 pytestmark = pytest.mark.timeout(3600)  # the first test waits until the runs of all items are trained
 
 SMALL = {
-    "acid": {"optim.epochs": 1, "evaluation.points": 4, "evaluation.train_limit": 100}
+    "acid": {"workers": 4, "optim.epochs": 1, "evaluation.points": 4, "evaluation.train_limit": 100}
     | {"data.train_limit": 600, "data.test_limit": 100},
     "forward_gradient": {"data.train_limit": 32, "data.test_limit": 40, "optim.batch_size": 16, "optim.epochs": 1}
     | {"evaluation.points": 1, "test_statistics": "running", "measure.batch_size": 8},
@@ -63,7 +63,7 @@ def small(tmp_path_factory: pytest.TempPathFactory) -> Plan:
     """Some rows of `quick`, with 4 workers and narrower nets."""
     acid, forward = read_sheets("quick")
     is_larger = acid["cells"].str.contains("workers=(?:8|16|32)")
-    acid = acid[~is_larger].assign(workers="4")
+    acid = acid[~is_larger].copy()
     acid["cells"] = acid["cells"].str.replace(
         r"(acid_table_[456]) [^;]*(workers=64|allreduce$|exponential$)", r"\1", regex=True
     )
@@ -256,8 +256,8 @@ def test_curves_of_the_papers_figures(built: dict[str, Files], of: Of, name: str
         assert end == pytest.approx(runs.column(metric).mean(), rel=1e-4)
 
 
-def test_the_narrow_ring_has_our_accuracies_and_the_published_ones(of):
-    context = of("acid_narrow_ring")
+def test_the_ring_has_our_accuracies_and_the_published_ones(of):
+    context = of("acid_ring_of_64")
     runs = context.frames.runs
     figure = made(context)
     legend = {text.get_text() for text in figure.canvas.legends[0].texts}
@@ -268,7 +268,7 @@ def test_the_narrow_ring_has_our_accuracies_and_the_published_ones(of):
     ring = {"workers": 64, "graph": ["ring", None]}
     cells = [cell for cell in ITEMS["acid_table_4"].cells if matches(cell.settings, ring)]
     quoted = ", ".join(f"{name_method(cell.settings['method'])} {cell.value} ± {cell.deviation}" for cell in cells)
-    assert f"CIFAR-10: {quoted}." in context.caption
+    assert f"Table 4: {quoted}." in context.caption
 
 
 def test_the_narrow_ring_is_drawn_from_all_reduce_alone(of):
