@@ -51,7 +51,7 @@ lazy from unlocked.report.check_report import print_check
 lazy from unlocked.report.pending import MissingRuns, write_placeholder
 lazy from unlocked.report.sources import Sources, plan_nothing
 lazy from unlocked.store import integrity
-lazy from unlocked.store.catalogue import list_folders
+lazy from unlocked.store.folders import list_folders
 lazy from unlocked.tracking import reports, sync
 lazy from unlocked.training import allocator, runner
 lazy from unlocked.training.cards import claim_card

@@ -22,7 +22,7 @@ from unlocked.workflow.setup import read_setup
 def test_from_histories_that_were_shipped(tmp_path: Path) -> None:
     """One file with the histories of all runs is enough to compute the same numbers as from the records."""
     made = fake_sources(tmp_path / "there")
-    runs_table.write(made, made.table_of_runs)
+    runs_table.write(made, made.catalogue.table)
     item = made.plan.item("acid_figure_1")
     first = builds.build(item, made.plan, made.results, tmp_path / "first")
     again = builds.write_item(item, Sources(made.plan, tmp_path / "no results", made.figures), tmp_path / "again")

@@ -8,11 +8,13 @@ from pathlib import Path
 import pandas as pd
 import pytest
 
+from fakes import fake_record
 from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
-from unlocked.report.sources import Sources, read_runs
+from unlocked.report.runs_table import read_runs
+from unlocked.report.sources import Sources
 from unlocked.store import archive, integrity, record
 from unlocked.training import runner
 
@@ -92,7 +94,7 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
     own.parent.mkdir(parents=True)
     for there in (path, path.with_suffix(".zip")):
         shutil.copy(there, own.parent)
-    runner.train([sources.plan.runs[names[2]]], tmp_path)
+    fake_record(sources.plan.runs[names[2]], tmp_path, ["train_loss"])
     here = Sources(sources.plan, tmp_path, tmp_path / "figures")
     runs_table.write(here, own)
     assert list(pd.read_csv(own)["run"]) == names[:3]
@@ -106,14 +108,15 @@ def test_a_call_with_other_seeds_takes_nothing_out(tmp_path: Path) -> None:
     """The scale's table keeps the runs that other calls have added."""
     both = Plan("quick", ["acid.training.workers=4"], {"wandb": "disabled"}, ["acid_figure_1"])
     names = list(both.runs)
-    runner.train([both.runs[names[0]], both.runs[names[-1]]], tmp_path)
+    for name in (names[0], names[-1]):
+        fake_record(both.runs[name], tmp_path, ["train_loss"])
     path = tmp_path / "quick" / "runs.csv"
     assert both.runs[names[0]].seed == both.runs[names[-1]].seed == 0
     whole = Plan("quick", (), {"wandb": "disabled"})
     assert {names[0], names[-1]} <= {*whole.runs}
     runs_table.write(Sources(whole, tmp_path, tmp_path), path)
     other = Plan("quick", ["seeds=[1]"], {"wandb": "disabled"}, ["acid_figure_1"])
-    runner.train([*other.runs.values()][:1], tmp_path)
+    fake_record(next(iter(other.runs.values())), tmp_path, ["train_loss"])
     runs_table.write(Sources(other, tmp_path, tmp_path), path)
     assert len(pd.read_csv(path)) == 3
     assert len([*archive.read(path.with_suffix(".zip"))]) == 3
@@ -138,7 +141,7 @@ def test_other_numbers_are_shown(sources: Sources, path: Path) -> None:
     changed = history.copy()
     changed.loc[len(changed) // 2, "value"] += 1e-15
     assert runs_table.digest_history(changed) != runs_table.digest_history(history)
-    table = runs_table.tabulate_runs(sources)
+    table = pd.read_csv(path)
     text = runs_table.compare(table.assign(history=["0" * 16, *table["history"][1:]], test_accuracy=0.5), path)
     assert f"{table['run'][0]}: differs, though the machine" in text
     assert f"test_accuracy {table['test_accuracy'][0]:.6g} -> 0.5" in text
@@ -177,7 +180,7 @@ def test_elsewhere_the_spread_over_seeds_decides(
 
 def test_a_run_without_final_values_is_undecided(path: Path, tmp_path: Path) -> None:
     """Some studies have neither accuracy nor loss. However many seeds they have, nothing shows that they agree."""
-    first = pd.read_csv(path).iloc[:1].assign(**dict.fromkeys(runs_table.METRICS))
+    first = pd.read_csv(path).iloc[:1].assign(**dict.fromkeys(runs_table.FINAL_VALUES))
     pd.concat(first.assign(run=f"s{k}") for k in range(5)).to_csv(tmp_path / "runs.csv", index=False)
     text = runs_table.compare(first.assign(run="s0", generation="another", history="0" * 16), tmp_path / "runs.csv")
     assert "s0: undecided, as its history is not the same and the table has no final values of it" in text
@@ -244,8 +247,8 @@ def test_runs_that_differ_in_the_seed_are_a_group() -> None:
 def test_nothing_to_compare_is_one_line(sources: Sources, path: Path, tmp_path: Path) -> None:
     """An error is raised if there are no runs here, if the table does not exist, and if the file is something else."""
     with pytest.raises(DataError, match="none of the"):
-        runs_table.compare(runs_table.tabulate_runs(Sources(sources.plan, tmp_path, tmp_path)), path)
+        runs_table.compare_results(Sources(sources.plan, tmp_path, tmp_path), path)
     (tmp_path / "other.csv").write_text("run,paper\nx,acid\n")
     for name in ("missing", "other"):
         with pytest.raises(DataError, match=rf"{name}\.csv: no table of runs"):
-            runs_table.compare(runs_table.tabulate_runs(sources), tmp_path / f"{name}.csv")
+            runs_table.compare_results(sources, tmp_path / f"{name}.csv")

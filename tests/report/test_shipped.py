@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pandas as pd
@@ -12,9 +13,11 @@ from scales import read_plan
 from unlocked import cli
 from unlocked.errors import DataError
 from unlocked.planning.config import ROOT
-from unlocked.planning.shipped_files import list_packs, read_packed_ids
+from unlocked.planning.shipped_files import list_packs
 from unlocked.report import gallery, runs_table
-from unlocked.report.sources import Sources, describe_item, read_runs
+from unlocked.report.runs_table import read_runs
+from unlocked.report.sources import Sources, describe_item
+from unlocked.store.archive import read_lines
 from unlocked.store.integrity import folder_of
 
 FIGURES = ROOT / "paper_figures"
@@ -39,12 +42,8 @@ def test_the_claims_as_shipped(capsys: pytest.CaptureFixture[str], tmp_path: Pat
 def test_every_shipped_run_has_its_history(scale: str, tmp_path: Path) -> None:
     """A history that was rounded differently would give curves that do not match the tables and verdicts."""
     own = Sources(read_plan(scale), tmp_path, ONLY_SHIPPED)
-    with_history = {name for name, one in own.mirrored.items() if len(one.history)}
-    listed = read_runs(own.table_of_runs)["history"].filter(own.plan.runs)
-    assert with_history == {*listed.index}
-    first = [*own.finished, *own.load_unfinished(own.plan.runs)]
-    digests = {one.run_id: runs_table.digest_history(one.history) for one in first}
-    assert digests == listed.to_dict()
+    listed = read_runs(own.catalogue.table)["history"].filter(own.plan.runs)
+    assert {name: runs_table.digest_history(one.history) for name, one in own.mirrored.items()} == listed.to_dict()
 
 
 @pytest.mark.parametrize("folder", ["photographs", "partial/paper"])
@@ -52,7 +51,7 @@ def test_no_shipped_archive_is_replaced_whole_by_later_ones(folder):
     """Such an archive only takes room in every clone and wheel: delete it."""
     later = set()
     for pack in reversed(list_packs(FIGURES / folder / "runs.csv")):
-        ids = read_packed_ids(pack)
+        ids = dict(read_lines(pack)).keys()
         assert ids - later, pack
         later |= ids
 
@@ -60,13 +59,13 @@ def test_no_shipped_archive_is_replaced_whole_by_later_ones(folder):
 def test_a_users_table_of_the_papers_scale_is_apart_from_the_shipped_one(tmp_path):
     """It takes over the shipped rows, and is read from then on."""
     fresh = Sources(read_plan("paper"), tmp_path / "results", tmp_path / "figures")
-    shipped = fresh.table_of_runs
+    shipped = fresh.catalogue.table
     assert shipped == FIGURES / "partial" / "paper" / "runs.csv"
-    assert {*fresh.shipped_table["origin"]} == {"shipped with this version"}
+    assert {*fresh.frames.runs["origin"]} == {"shipped with this version"}
     runs_table.restore(fresh)
-    shutil.rmtree(folder_of(fresh.results, fresh.plan.runs[fresh.shipped_table.index[0]]))
-    written = runs_table.write(fresh, fresh.figures / "paper" / "runs.csv")
-    assert fresh.table_of_runs == written
+    shutil.rmtree(folder_of(fresh.results, fresh.records[0].run))
+    written = runs_table.write(replace(fresh), fresh.figures / "paper" / "runs.csv")
+    assert replace(fresh).catalogue.table == written
     assert read_runs(written)["history"].to_dict() == read_runs(shipped)["history"].to_dict()
 
 
@@ -95,20 +94,3 @@ def test_a_gallery_links_to_our_figure_of_the_papers_scale_if_it_lacks_its_own(t
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:
     with pytest.raises(DataError, match="stays as it is"):
         runs_table.write(sources, FIGURES / "photographs" / "runs.csv")
-
-
-def test_a_record_counts_before_a_table(tmp_path: Path) -> None:
-    """If a run has both, its record is used. An item without records uses the table, which is not the shipped one."""
-    made = fake_sources(tmp_path)
-    runs_table.write(made, made.table_of_runs)
-    there = made.plan.item("acid_figure_1")
-    lost = made.plan.item("forward_gradient_learning_rate")
-    for name in set(lost.runs) - set(there.runs):
-        shutil.rmtree(folder_of(made.results, made.plan.runs[name]), ignore_errors=True)
-    own = Sources(made.plan, made.results, made.figures)
-    assert len(own.runs.runs) == len(made.frames.runs)
-    assert set(own.runs_of(there)["origin"]) == {""}
-    assert set(own.runs_of(lost)["origin"]) == {"built here earlier"}
-    assert own.time_runs(lost.runs) == made.time_runs(lost.runs) == (30 * len(lost.runs), False)
-    assert own.command(lost.name, lost.runs).endswith("again=true")
-    assert "again" not in own.command(there.name, there.runs)

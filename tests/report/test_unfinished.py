@@ -12,9 +12,9 @@ from unlocked import cli
 from unlocked.planning import shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
-from unlocked.planning.shipped_files import read_packed_ids
 from unlocked.report import build, cells, gallery, runs_table
 from unlocked.report.sources import FIGURES, Sources
+from unlocked.store.archive import read_lines
 from unlocked.store.catalogue import Catalogue
 from unlocked.training import runner
 from unlocked.workflow.choice import choose_work
@@ -68,7 +68,7 @@ def test_the_catalogue_knows_each_state(sources, runs, plan):
 def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
     accuracy = 100 * sources.records[0].summary["metrics"]["test_accuracy"]
     if is_shipped:
-        runs_table.write(sources, sources.table_of_runs)
+        runs_table.write(sources, sources.catalogue.table)
         shutil.rmtree(sources.results)
         sources = replace(sources)
     baseline, acid = cells.list_cells(sources, RING)
@@ -82,7 +82,7 @@ def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
     lines = draw(sources, "acid_figure_4")[0].canvas.axes[0].lines
     ends = {line.get_label().partition("unfinished: ")[2]: max(line.get_xdata()) for line in lines}
     assert ends == {"": 4, "seed 1 at epoch 1 of 4)": 1, "seed 0 at epoch 3 of 4)": 3}
-    assert [*sources.gather([*sources.plan.runs], False)[0].runs.index] == [runs[0].id]  # what verdicts read
+    assert [*sources.gather([*sources.plan.runs])[0].runs.index] == [runs[0].id]  # what verdicts read
 
 
 def test_unfinished_runs_come_first_and_cost_what_is_left(sources, runs):
@@ -110,19 +110,19 @@ def test_an_item_that_waits_for_runs_says_so(sources, name):
 
 def test_shipping_adds_files_and_rewrites_no_archive(sources, runs, monkeypatch, tmp_path):
     monkeypatch.setattr(shipped_files, "PARTIAL", sources.figures)
-    table = runs_table.write(sources, sources.table_of_runs)
-    first = sources.shipped_runs.read_bytes()
+    table = runs_table.write(sources, sources.catalogue.table)
+    first = sources.catalogue.table.with_suffix(".zip").read_bytes()
     assert b"checkpoint" not in first
     train(runs[1], sources.results)
     for _ in range(2):
         runs_table.write(replace(sources), table)
-    assert sources.shipped_runs.read_bytes() == first
-    assert [read_packed_ids(path) for path in sources.catalogue.list_packs()[1:]] == [{runs[1].id}]
+    assert sources.catalogue.table.with_suffix(".zip").read_bytes() == first
+    assert [[*dict(read_lines(path))] for path in replace(sources).catalogue.packs[1:]] == [[runs[1].id]]
     assert sorted(pd.read_csv(table)["status"]) == ["completed", "completed", "unfinished"]
     fresh = replace(sources, results=tmp_path / "fresh")
-    assert [one.run_id for one in fresh.finished] == [runs[0].id, runs[1].id]
+    assert [one.run_id for one in fresh.records] == [runs[0].id, runs[1].id]
     assert runs_table.restore(fresh).endswith("1 left out, unfinished and without a state")
-    assert len(replace(fresh).records) == 2
+    assert len(replace(fresh).catalogue.recorded) == 2
 
 
 def test_training_a_cell_leaves_the_shipped_files_alone(results, monkeypatch):

@@ -14,7 +14,7 @@ from unlocked.planning.plan import Plan
 from unlocked.report import runs_table, sources
 from unlocked.settings import flatten, nest
 from unlocked.store import archive, integrity, record
-from unlocked.store.migrations import read_stored_summary
+from unlocked.store.migrations import FINAL_VALUES, read_stored_summary, summarise_unpacked_rows
 from unlocked.training import runner
 
 STORED = Path(__file__).parents[1] / "stored"
@@ -114,9 +114,20 @@ def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:
 def test_tables_open() -> None:
     """Runs that were stored without a group are given one."""
     for release in ("0.1.0", "844e00d"):
-        runs = sources.read_runs(STORED / release / "figures" / "reduced" / "runs.csv")
-        assert list(runs) == list(sources.COLUMNS)
+        runs = runs_table.read_runs(STORED / release / "figures" / "reduced" / "runs.csv")
+        assert list(runs) == list(runs_table.COLUMNS)
         assert runs["group"].notna().all()
+
+
+@pytest.mark.parametrize("release", ["0.1.0", "844e00d"])
+def test_a_table_without_a_pack_gives_summaries(release):
+    table = STORED / release / "figures" / "reduced" / "runs.csv"
+    first, *others = (rows := runs_table.read_runs(table)).index
+    summaries = {summary["run_id"]: summary for summary in summarise_unpacked_rows(table, packed={first})}
+    assert [*summaries] == others
+    for name, summary in summaries.items():
+        assert summary["metrics"] == pytest.approx(rows.loc[name, FINAL_VALUES].dropna().to_dict())
+        assert summary["durations"]["wall_seconds"] == rows.at[name, "seconds"]
 
 
 def test_a_pack_and_a_checkpoint_of_format_3_travel(tmp_path):

@@ -15,8 +15,8 @@ from unlocked import cli, revision
 from unlocked.errors import DataError
 from unlocked.planning import config
 from unlocked.planning.plan import Plan
-from unlocked.report import runs_table
-from unlocked.report.sources import FIGURES, Sources, read_runs
+from unlocked.report.runs_table import read_runs
+from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive
 from unlocked.tracking import logger, reports, sync
 
@@ -30,11 +30,14 @@ def made(tmp_path_factory):
 
 @pytest.fixture
 def three(made, tmp_path):
-    """Sources of three runs: one shipped with its history, and two that are only listed."""
-    own = Sources(made.plan, tmp_path / "results", shutil.copytree(made.figures, tmp_path / "figures"))
-    runs_table.tabulate_runs(made).head(3).to_csv(own.table_of_runs, index=False)
-    archive.pack(made.records[:1], own.shipped_runs)
-    return own
+    """Sources of three packed runs."""
+    return pack(made, made.records[:3], tmp_path)
+
+
+def pack(made, records, folder):
+    figures = shutil.copytree(made.figures, folder / "figures")
+    archive.pack(records, figures / "quick" / "runs.zip")
+    return Sources(made.plan, folder / "results", figures)
 
 
 def passes(run, condition):
@@ -89,26 +92,19 @@ def uploaded(sources, monkeypatch, home):
     return found
 
 
-def test_runs_without_shipped_histories_are_marked_and_diverged_ones_in_no_mean(three, made, monkeypatch, tmp_path):
+def test_diverged_runs_are_in_no_mean(made, monkeypatch, tmp_path):
     lost = dataclasses.replace(made.records[3], summary=made.records[3].summary | {"status": "diverged"})
-    runs_table.tabulate_runs(made).head(4).to_csv(three.table_of_runs, index=False)
-    archive.pack([made.records[0], lost], three.shipped_runs)
-    there = uploaded(three, monkeypatch, tmp_path)
+    two = pack(made, [made.records[0], lost], tmp_path)
+    there = uploaded(two, monkeypatch, tmp_path)
     assert there.pop(lost.run_id)["summary"]["status"] == "diverged"
-    found = [there.pop(one.run_id) for one in made.records[:3]]
-    assert not there
-    assert [len(run["history"]) for run in found] == [2, 0, 0]
-    assert [run["summary"]["test_accuracy"] for run in found] == [0.5] * 3
-    marks = [[tag for tag in run["tags"] if tag.startswith("history:")] for run in found]
-    assert marks == [[], ["history:none"], ["history:none"]]
-    assert json.loads(found[2]["config"])["workers"]["value"] == 4
-    report = reports.write(three)[0].read_text()
-    assert "2 of 3 runs (tag history:none)" in report
-    assert "Not shown: 1 run that diverged" in report
+    (run,) = there.values()
+    assert (len(run["history"]), run["summary"]["test_accuracy"]) == (2, 0.5)
+    assert json.loads(run["config"])["workers"]["value"] == 4
+    assert "Not shown: 1 run that diverged" in reports.write(two)[0].read_text()
 
 
 def test_a_run_that_did_not_arrive_fails_the_upload_and_goes_with_the_next(three, monkeypatch, tmp_path, capsys):
-    name = three.finished[0].run_id
+    name = three.records[0].run_id
     with wandb_here(monkeypatch, tmp_path) as server:
         receive = server.stream
         server.stream = lambda run, sent: server.runs[run]["displayName"] == name or receive(run, sent)
@@ -156,10 +152,6 @@ def test_a_server_that_takes_nothing(three, monkeypatch, tmp_path):
             sync.upload(three, TO)
 
 
-def test_only_runs_with_curves_are_browsed(three):
-    assert len([*sync.browse(three).iterdir()]) == 1
-
-
 def test_browsing_follows_the_records(three, made):
     """Only the runs that have changed are written again. Links of earlier releases go."""
     before = {*sync.browse(three).iterdir()}
@@ -169,11 +161,10 @@ def test_browsing_follows_the_records(three, made):
     after = {*sync.browse(dataclasses.replace(three)).iterdir()}
     assert len(after) == 3
     [kept] = before & after
-    assert three.finished[0].run_id.encode() in next(kept.glob("*.wandb")).read_bytes()
+    assert three.records[0].run_id.encode() in next(kept.glob("*.wandb")).read_bytes()
 
 
-def test_an_incomplete_wandb_run_is_never_browsed(three, made, monkeypatch):
-    archive.pack(made.records[:2], three.shipped_runs)
+def test_an_incomplete_wandb_run_is_never_browsed(three, monkeypatch):
     monkeypatch.setattr(sync, "PARALLEL_RUNS", 1)
     seen = []
     by_step = logger.group_by_step
@@ -182,7 +173,7 @@ def test_an_incomplete_wandb_run_is_never_browsed(three, made, monkeypatch):
         logger, "group_by_step", lambda rows: seen.append(len([*folder.glob("run-*")])) or by_step(rows)
     )
     sync.browse(three)
-    assert seen == [0, 1]
+    assert seen == [0, 1, 2]
 
 
 @pytest.mark.long
@@ -193,7 +184,7 @@ def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
     monkeypatch.setattr(revision, "find_edits", dict)  # also in a checkout with edits
     sources = Sources(read_plan(scale), tmp_path / "results", FIGURES)
     there = uploaded(sources, monkeypatch, tmp_path)
-    table = read_runs(sources.table_of_runs)
+    table = read_runs(sources.catalogue.table)
     assert {*there} == {*table.index} & {*sources.plan.runs}
     for name, one in sources.mirrored.items():
         assert [row["_step"] for row in there[name]["history"]] == sorted({*one.history["step"]})
@@ -206,7 +197,7 @@ def test_a_whole_shipped_scale(scale, monkeypatch, tmp_path):
 def test_deleted_runs_come_back_to_an_empty_project_with_new_ids(three, monkeypatch, tmp_path, status):
     with wandb_here(monkeypatch, tmp_path) as server:
         server.conflict = status
-        server.deleted = {sync.choose_id(three.finished[0], ())}
+        server.deleted = {sync.choose_id(three.records[0], ())}
         sync.upload(three, TO)
         assert not sync.list_pending(three, sync.fetch_runs(three, TO))
     assert {run["displayName"]: run["exit"] for run in server.runs.values()} == dict.fromkeys(three.mirrored, 0)

@@ -219,14 +219,14 @@ def few(sources: Sources, tmp_path: Path) -> Sources:
     last = sources.records[-1]
     own = Sources(sources.plan, tmp_path / "results", tmp_path / "figures")
     shutil.copytree(sources.figures, own.figures)
-    archive.pack([shipped_one], own.table_of_runs.with_suffix(".zip"))
+    archive.pack([shipped_one], own.catalogue.table.with_suffix(".zip"))
     for one in (first, last):
         folder = folder_of(own.results, one.run)
         shutil.copytree(one.folder, folder, ignore=shutil.ignore_patterns("wandb"))
     bad = folder / "wandb" / f"offline-run-20260101_000000-{one.run.id}"
     bad.mkdir(parents=True)
     (bad / f"run-{one.run.id}.wandb").write_bytes(b"x" * 1500)
-    return own
+    return Sources(own.plan, own.results, own.figures)
 
 
 def test_upload(
@@ -245,7 +245,7 @@ def test_upload(
         assert "uploading to team/unlocked: 3 runs" in said.out
         summed = server.runs.pop("summary-quick")
         assert summed["summary"]["verdict/B1"] == "reproduced"
-        names = {few.records[0].run.id, few.records[1].run.id, *(one.run.id for one in few.finished)}
+        names = {one.run_id for one in few.records}
         assert {own["displayName"] for own in server.runs.values()} == names
         assert len(names) == len(server.runs) == 3
         assert {(len(own["history"]), own["exit"]) for own in server.runs.values()} == {(2, 0)}

@@ -12,9 +12,11 @@ from unlocked import cli, revision
 from unlocked.errors import DataError
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
-from unlocked.report.sources import Sources, plan_nothing, read_runs
+from unlocked.report.runs_table import read_runs
+from unlocked.report.sources import Sources, plan_nothing
 from unlocked.store import archive, checkpoints, integrity, record, travel
-from unlocked.store.catalogue import Catalogue, list_folders
+from unlocked.store.catalogue import Catalogue
+from unlocked.store.folders import list_folders
 from unlocked.store.integrity import WEIGHTS
 from unlocked.store.locks import try_lock
 from unlocked.training import runner
@@ -233,11 +235,11 @@ def test_after_an_edit_no_old_number_is_shown_and_all_is_packed(pack, results, t
         return Sources(Plan("quick", few, {"wandb": "disabled", **runtime}, ["acid_table_4"]), results, tmp_path)
 
     def list_shown(sources):
-        return [*sources.gather([*sources.plan.runs], only_histories=False)[0].runs.index, *sources.runs.runs.index]
+        return [*sources.gather([*sources.plan.runs])[0].runs.index, *sources.frames.runs.index]
 
     run = next(iter(look().plan.runs.values()))
     runner.train([run], results)
-    runs_table.write(look(), look().table_of_runs)
+    runs_table.write(look(), look().catalogue.table)
     assert list_shown(look()) == [run.id] * 2
     monkeypatch.setattr(revision, "find_edits", lambda: {"optim.py": "edited"})
     edited = look()
@@ -245,5 +247,5 @@ def test_after_an_edit_no_old_number_is_shown_and_all_is_packed(pack, results, t
     assert not edited.catalogue.list_drawable(edited.plan.item("acid_table_4"))
     assert Catalogue(edited.plan, tmp_path / "deleted", tmp_path).look_up(run.id).state == "stale"
     assert list_shown(look(reuse="same_config")) == [run.id] * 2
-    runs_table.write(edited, edited.table_of_runs)
-    assert len(list_states(pack(results))) == len(list_states(edited.shipped_runs)) == 1
+    runs_table.write(edited, edited.catalogue.table)
+    assert len(list_states(pack(results))) == len(list_states(edited.catalogue.table.with_suffix(".zip"))) == 1

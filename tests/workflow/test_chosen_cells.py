@@ -23,7 +23,6 @@ from unlocked.items.frames import Frames
 from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
 from unlocked.planning.sheet import SCALES
-from unlocked.planning.shipped_files import read_packed_ids
 from unlocked.report import build, runs_table
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import archive, integrity, provenance, record
@@ -341,7 +340,7 @@ def test_the_listed_command_trains_one_cell(tmp_path, results, pretend, monkeypa
     assert [trained.run_id] == row["missing"]
     ours = f"{100 * trained.test_accuracy:.1f}"
     assert re.search(rf"93.7 ± 0.3 +{ours} ", done.stdout)
-    assert len(pd.read_csv(table)) == len(read_packed_ids(table.with_suffix(".zip"))) == 2
+    assert len(pd.read_csv(table)) == len(archive.read_lines(table.with_suffix(".zip"))) == 2
     assert " 12.3" in (table.parent / "acid" / "table_4.md").read_text()
 
 

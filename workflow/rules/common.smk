@@ -300,7 +300,7 @@ def records_of(name):
 def list_item_packs(item, wildcards):
     """Return the packs from which an item takes runs that are not trained here."""
     packed = SETUP.catalogue.packed.keys() - SETUP.catalogue.recorded - get_choice().runs.keys()
-    return [] if packed.isdisjoint(item.possible_runs) else list(map(str, SETUP.catalogue.list_packs()))
+    return [] if packed.isdisjoint(item.possible_runs) else list(map(str, SETUP.catalogue.packs))
 
 
 def get_drawing_module(item):

@@ -1,12 +1,8 @@
-"""Finds a scale's files, shipped or built, and reads what planning needs of its table of runs without pandas."""
+"""Finds a scale's files, shipped or built."""
 
-import functools
-import json
-import zipfile
-from collections.abc import Mapping
 from pathlib import Path
 
-from unlocked._utils import csv_reader, paths
+from unlocked._utils import paths
 from unlocked.planning.sheet import Scale
 
 TABLE = "runs.csv"
@@ -39,9 +35,9 @@ def find_table(figures: Path, scale: Scale) -> Path:
 
 
 def list_tables(figures: Path, scale: Scale) -> list[Path]:
-    """Return the tables that list a scale's runs, the shipped and the user's. Later tables override earlier ones."""
+    """Return the places of a scale's tables of runs and their packs: the shipped one, then the user's."""
     tables = (PARTIAL / scale.name / TABLE, find_table(figures, scale))
-    return list({table.resolve(): table for table in tables if table.is_file()}.values())
+    return list({table.resolve(): table for table in tables}.values())
 
 
 def list_packs(table: Path) -> list[Path]:
@@ -50,27 +46,6 @@ def list_packs(table: Path) -> list[Path]:
     return list(filter(Path.is_file, packs))
 
 
-def read_packed_ids(pack: Path) -> set[str]:
-    """Return the ids of the runs in a pack, without reading their histories."""
-    with zipfile.ZipFile(pack) as archive:
-        return {json.loads(line)["summary"]["run_id"] for line in archive.read("runs.jsonl").splitlines()[1:]}
-
-
 def is_shipped(figures: Path, scale: Scale) -> bool:
     """Return whether a scale's files in a folder of figures are the project's own, which git tracks."""
     return figures.resolve() == (paths.FIGURES if scale.is_shipped else PARTIAL).resolve()
-
-
-def read_seconds(table: Path) -> Mapping[str, float]:
-    """Return the finished runs in a table with the seconds that each took on a CPU, or 0; none without a file."""
-    return _read_seconds(table.absolute(), table.stat().st_mtime_ns) if table.is_file() else {}
-
-
-@functools.lru_cache(maxsize=4)
-def _read_seconds(table: Path, _changed: int) -> dict[str, float]:
-    rows = (row for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds",)))
-    return {
-        row["run"]: float(row["seconds"] or 0) if row.get("device", "cpu") == "cpu" else 0.0
-        for row in rows
-        if row.get("status") != UNFINISHED
-    }

@@ -149,5 +149,4 @@ def list_trainings(sources: Sources) -> list[Training]:
     """Return the runs of the scale `paper` that have come beyond their first epochs, in the order of the tables."""
     places = _find_cells(sources)
     names = [name for name in places if not _is_early(name, sources)]
-    records = {record.run_id: record for record in (*sources.load_unfinished(names), *sources.load_records(names))}
-    return [Training(*places[name], records[name]) for name in names if name in records]
+    return [Training(*places[record.run_id], record) for record in sources.load(names)]

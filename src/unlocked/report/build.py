@@ -27,8 +27,8 @@ def gather_context(item: Item, sources: Sources) -> Context:
     plan = sources.plan
     item = plan.items[item.name] if plan.origin else item
     wanted = [name for name in item.possible_runs if name in plan.runs]
-    has_final_values = bool(item.cells) and not item.curves and all(cell.metric == "accuracy" for cell in item.cells)
-    frames, others = sources.gather(wanted, not has_final_values, item.config.over_time)
+    lacking = sources.catalogue.list_lacking_history(item)
+    frames, others = sources.gather([name for name in wanted if name not in lacking], item.config.over_time)
     unfinished = {name: text for name, text in sources.catalogue.unfinished.items() if name in wanted}
     missing = [name for name in wanted if name not in frames.runs.index and name not in others]
     is_misplaced = bool(item.cells and wanted) and not sources.results.exists()
@@ -38,9 +38,6 @@ def gather_context(item: Item, sources: Sources) -> Context:
         lacks = f"{len(missing)} of its {plural(len(wanted), 'run')} have no record in {sources.results}"
         selection = "" if wanted else f" cells={item.name}"
         raise MissingRuns(f"{lacks}: {sources.command(item.name)}{selection}")
-    if missing and not item.experiments and (lost := sources.shipped_table.index.intersection(missing).tolist()):
-        lacks = f"{len(lost)} of its {plural(len(wanted), 'run')} were shipped without their histories"
-        raise MissingRuns(f"{lacks}: {sources.command(item.name)}")
     shown = item.showing({*frames.runs.index, *unfinished}) if item.experiments else item
     context = make_context(shown, plan, frames)
     notes = note_copies(frames.runs, others) + note_conditions(frames.runs) + note_restarts(frames.runs)

@@ -85,7 +85,7 @@ def _describe_cell(selected: Selected) -> dict[str, Any]:
 def _measure_item(item: Item, sources: Sources) -> tuple[Frames, list[Row]]:
     """Return an item's finished runs, and the row of `compare_cells` for each of its cells and curves."""
     if all(cell.metric == "accuracy" for cell in item.cells):
-        frames, _ = sources.gather(item.runs, only_histories=False)
+        frames, _ = sources.gather(item.runs)
         unfinished = sources.catalogue.unfinished
         numbers = compare_cells(Context(item.name, "", "", "", frames, cells=item.experiments, unfinished=unfinished))
     else:  # the table's function knows how its values are computed

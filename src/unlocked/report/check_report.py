@@ -30,7 +30,7 @@ def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
     begun = filter(sources.catalogue.known.__contains__, names)
     plotted = [name for name in begun if curve_check.is_published(plan.possible_runs[name], plan.items_of(name))]
     records = {}
-    for record in (*sources.load_records(plotted), *sources.load_unfinished(plotted)):
+    for record in sources.load(plotted):
         is_recorded = record.run_id in sources.catalogue.recorded and not record.unfinished
         if not is_recorded and (saved := sources.catalogue.find_checkpoint(record.run_id)):
             records[record.run_id] = load_unfinished(saved, record.run)

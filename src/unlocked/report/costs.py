@@ -9,8 +9,7 @@ from unlocked.vision.networks import NETWORKS
 
 def tabulate_by_kind(sources: Sources) -> pd.DataFrame:
     """Return the number of planned runs, their median time and their core-hours for each kind of training."""
-    job_costs = sources.runs.runs["wall_seconds"]
-    job_costs = job_costs[job_costs.index.isin(sources.plan.runs)]
+    job_costs = sources.frames.runs["wall_seconds"]
     seconds = job_costs.groupby([kind_of_training(sources.plan.runs[name]) for name in job_costs.index], sort=False)
     table = seconds.agg(["size", "median", "sum"]).assign(sum=seconds.sum() / 3600)
     return table.set_axis(["runs", "seconds of one (median)", "core-hours"], axis=1).rename_axis("what is trained")

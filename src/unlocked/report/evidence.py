@@ -217,7 +217,7 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
 
 
 def _gather_runs(sources: Sources, item: str) -> Frames:
-    return sources.gather(sources.plan.items[item].runs, only_histories=False)[0]
+    return sources.gather(sources.plan.items[item].runs)[0]
 
 
 def _judge(key: str, name: str, setting: str, sources: Sources, frames: Frames, target: str = VERDICTS) -> Comparison:

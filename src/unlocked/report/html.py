@@ -64,7 +64,7 @@ def _measure_cell(cell: TableCell, selection: str, sources: Sources) -> dict[str
     """Return our accuracy for a published cell at one scale, with its label, cost and command."""
     names = [name for name in cell.possible if name in sources.rows]
     if len({sources.rows[name]["data_checksum"] for name in names}) > 1:  # a mean is of one copy of the images
-        names = list(sources.gather(names, only_histories=False)[0].runs.index)
+        names = list(sources.gather(names)[0].runs.index)
     percents = [100 * sources.rows[name]["test_accuracy"] for name in names if not sources.rows[name]["diverged"]]
     summary = {
         "ours": mean(percents) if percents else math.nan,
@@ -108,7 +108,7 @@ def _list_published(name: str, scales: Sequence[Sources], asked_for: Sources) ->
 def tabulate_provenance(scales: Sequence[Sources]) -> dict[str, pd.DataFrame]:
     """Return tables of scales, commits, versions, machines and data sets, with their numbers of finished runs."""
     labelled = (
-        sources.runs.runs.assign(scale=" ".join([sources.plan.scale.name, *sources.plan.overrides]))
+        sources.frames.runs.assign(scale=" ".join([sources.plan.scale.name, *sources.plan.overrides]))
         for sources in scales
         if sources.rows
     )

@@ -7,6 +7,7 @@ and training amplifies the differences, so the run is compared with the spread o
 
 import dataclasses
 import hashlib
+import io
 import math
 import zipfile
 from collections import Counter
@@ -16,6 +17,7 @@ from pathlib import Path
 import pandas as pd
 import scipy
 
+from unlocked._utils import csv_reader
 from unlocked._utils.atomic import write_atomically
 from unlocked._utils.console import say
 from unlocked._utils.units import human_bytes, plural
@@ -25,17 +27,76 @@ from unlocked.papers.run import Run
 from unlocked.planning import migrations, shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.planning.shipped_files import UNFINISHED
-from unlocked.report.sources import COLUMNS, METRICS, RENAMED, Sources, read_runs
+from unlocked.report.sources import Sources
 from unlocked.store import archive, integrity, travel
-from unlocked.store.catalogue import list_folders
-from unlocked.store.migrations import UnsupportedRun
-from unlocked.store.record import Record, load_latest, to_frames
+from unlocked.store.checkpoints import rank_progress
+from unlocked.store.folders import list_folders
+from unlocked.store.migrations import FINAL_VALUES, UnsupportedRun, upgrade_table
+from unlocked.store.record import Record, load, load_latest, to_frames
 
 SHIPPED = Path()  # stands for the file that was shipped with the scale
 MEASURED_TIME = ("seconds", "bytes")  # prefixes of metrics that measure the machine
 MACHINE = ["processor", "generation", "threads", "python", "torch"]  # determine how results are rounded
 ERROR = 0.05  # probability that a comparison reports a difference although there is none
 DIGESTED = ["step", "epoch", "virtual_time", "metric", "index", "value"]
+COLUMNS = (
+    "paper",
+    "status",
+    "seed",
+    *FINAL_VALUES,
+    "history",
+    "gradients",
+    "communications",
+    "seconds",
+    "memory_mb",
+    "config",
+    "code",
+    "commit",
+    "modified",
+    "data",
+    "data_sha256",
+    "processor",
+    "threads",
+    "python",
+    "torch",
+    "items",
+    "group",
+    "data_copies",
+    "generation",
+    "format",
+    "device",
+)
+NUMBERS = (
+    "seed",
+    *FINAL_VALUES,
+    "gradients",
+    "communications",
+    "seconds",
+    "memory_mb",
+    "threads",
+    "format",
+)
+LATER = ("group", "data_copies", "generation", "format", "device")  # columns that older tables lack
+RENAMED = {
+    "gradients": "counts.gradients",
+    "communications": "counts.communications",
+    "seconds": "wall_seconds",
+    "modified": "dirty",
+    "data": "data.name",
+    "data_sha256": "data_checksum",
+}  # names of these columns in `Frames`
+
+
+def read_runs(path: Path) -> pd.DataFrame:
+    """Read a table of runs, indexed by run. Digests remain text, even if they look like numbers."""
+    needed = ["run", *(name for name in COLUMNS if name not in LATER)]
+    rows = [cells for _, cells in csv_reader.read_rows(path, "table of runs", needed, NUMBERS)]
+    present = [name for name in ("run", *COLUMNS) if name in needed or (rows and name in rows[0])]
+    kinds = {name: str for name in present if name not in (*NUMBERS, "modified")}
+    text = pd.DataFrame(rows, columns=present).to_csv(index=False)
+    table = pd.read_csv(io.StringIO(text), dtype=kinds).set_index("run")
+    missing = {"data_copies": None, "generation": None, "group": table["config"], "format": 1, "device": "cpu"}
+    return upgrade_table(table, path, **missing)[list(COLUMNS)]
 
 
 def digest_history(history: pd.DataFrame) -> str:
@@ -47,11 +108,6 @@ def digest_history(history: pd.DataFrame) -> str:
 def hash_without_seed(run: Run) -> str:
     """Return 8 hex digits that are the same for all runs that differ only in the seed."""
     return dataclasses.replace(run, seed=0).hash[:8]
-
-
-def tabulate_runs(sources: Sources) -> pd.DataFrame:
-    """Return one row per run in the results: the planned ones in the order of the plan, then the others."""
-    return _sort_rows(_tabulate([*sources.on_disk.values()], sources.plan), sources.plan)
 
 
 def _sort_rows(rows: pd.DataFrame, plan: Plan) -> pd.DataFrame:
@@ -144,22 +200,21 @@ def _extend_table(sources: Sources, path: Path) -> None:
     """Add the local runs to the scale's table and pack. A stale local run does not replace a packed result."""
     plan = sources.plan
     catalogue = sources.catalogue
-    if not sources.on_disk and (catalogue.list_tables() or list_folders(sources.results)):
+    tables = list(filter(Path.is_file, shipped_files.list_tables(sources.figures, plan.scale)))
+    on_disk = load_latest(sources.results, plan.scale.name, plan.possible_runs)
+    if not on_disk and (tables or list_folders(sources.results)):
         raise _explain_no_runs(catalogue.table, sources.results, plan.scale.name)
     packs = shipped_files.list_packs(path)
-    packed = [
-        record
-        for pack in dict.fromkeys([*catalogue.list_packs(), *packs])
-        for record in archive.read_as_trained(pack, Path())
-    ]
-    before = {record.run_id: record for record in sorted(packed, key=_measure_progress)}
-    here = {
-        name: record
-        for name, record in sources.on_disk.items()
-        if _measure_progress(record) >= _measure_progress(before.get(name, record))
-        and not (name in catalogue.runs and name in catalogue.packed)
-    }
-    here |= {record.run_id: record for record in sources.records}
+    earlier_packs = dict.fromkeys([*catalogue.packs, *packs])
+    packed = [record for pack in earlier_packs for record in archive.read_as_trained(pack, Path())]
+    before = {record.run_id: record for record in sorted(packed, key=lambda record: rank_progress(record.summary))}
+    here = {}
+    for name, record in on_disk.items():
+        is_as_far = rank_progress(record.summary) >= rank_progress(before.get(name, record).summary)
+        if name in catalogue.runs and catalogue.shows_record(name):  # also while it is trained again
+            here[name] = load(record.folder) if record.unfinished else record
+        elif is_as_far and name not in catalogue.packed:
+            here[name] = record
     after = before | here
     ordered = [after[name] for name in dict.fromkeys([*plan.runs, *after]) if name in after]
     if len(packs) <= (0 if shipped_files.is_shipped(sources.figures, plan.scale) else 1):
@@ -169,11 +224,7 @@ def _extend_table(sources: Sources, path: Path) -> None:
     ]:  # git would keep every version
         number = int(packs[-1].stem.partition("-")[2] or 1) + 1
         archive.pack(new, path.with_name(f"{path.stem}-{number:03}.zip"))
-    _save_table(_tabulate([*here.values()], plan), _read_earlier(catalogue.list_tables(), plan), plan, path)
-
-
-def _measure_progress(record: Record) -> float:
-    return record.summary["counts"]["gradients"] if record.unfinished else math.inf
+    _save_table(_tabulate([*here.values()], plan), _read_earlier(tables, plan), plan, path)
 
 
 def _read_earlier(tables: list[Path], plan: Plan) -> pd.DataFrame | None:
@@ -191,14 +242,15 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
 
     Raises `DataError` after restoring the others if a run is being trained here.
     """
-    names = [sources.shipped_runs] if path == SHIPPED else [_name_files(path)[1], path.with_suffix(".zip")]
+    given = sources.catalogue.table if path == SHIPPED else path
+    names = [_name_files(given)[1], given.with_suffix(".zip")]
     first = next(filter(Path.is_file, names), names[0])
     plan = sources.plan
     if not first.is_file():
         raise DataError(f"{first}: is not there, so the runs of the scale {plan.scale.name} have to be trained")
     outcomes: dict[str, str] = {}
     weights = filter(Path.is_file, [shipped_files.WEIGHTS / f"{plan.scale.name}.zip"])
-    for pack in reversed([*sources.catalogue.list_packs(), *weights] if path == SHIPPED else [first]):
+    for pack in reversed([*sources.catalogue.packs, *weights] if path == SHIPPED else [first]):
         outcomes = travel.restore_runs(pack, sources.results) | outcomes
     restored = [name for name, outcome in outcomes.items() if outcome in (travel.RESTORED, travel.CONTINUABLE)]
     parts = [f"{plural(len(restored), 'run')} of {first} restored in {sources.results}"]
@@ -241,7 +293,7 @@ def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> s
         raise DataError(
             f"{path}: none of the finished runs is in it; to train one: unlocked train --runs ID --results DIR"
         )
-    level = ERROR / (len(retrained) * len(METRICS))
+    level = ERROR / (len(retrained) * len(FINAL_VALUES))
     outcomes = {name: compare_run(row, finished, level) for name, row in retrained.iterrows()}
     lines = [describe_machines("there", stored.loc[retrained.index]), describe_machines("here", retrained)]
     notes = {
@@ -301,7 +353,7 @@ def compare_run(row: pd.Series, stored: pd.DataFrame, level: float) -> tuple[str
     before = stored.loc[row.name]
     if row["history"] == before["history"]:
         return "same", ""
-    shown = [key for key in METRICS if pd.notna(row[key]) or pd.notna(before[key])]
+    shown = [key for key in FINAL_VALUES if pd.notna(row[key]) or pd.notna(before[key])]
     changes = ", ".join(f"{key} {before[key]:.6g} -> {row[key]:.6g}" for key in shown)
     is_alike = all(str(row[key]) == str(before[key]) for key in (*MACHINE, "data_sha256"))
     is_alike = is_alike and row.get("device", "cpu") == before.get("device", "cpu") == "cpu"

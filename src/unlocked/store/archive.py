@@ -3,30 +3,33 @@
 The file `runs.zip`, next to `runs.csv`, contains `runs.jsonl` (settings and summary, one run per line) and
 `histories.parquet` (the histories of all runs). This is enough to draw every figure again. Runs that are shipped later
 are in `runs-002.zip` and so on, where they replace earlier versions of themselves. So does a later line of a file.
+Snakemake imports this module at every start, so only histories need pandas.
 """
 
 import functools
 import io
 import json
+import re
 import zipfile
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import pandas as pd
+lazy import pandas as pd
 
 from unlocked._utils.atomic import write_atomically
 from unlocked.errors import DataError, format_with_type
-from unlocked.papers.run import Run
 from unlocked.store import integrity
 from unlocked.store.integrity import unseal_summary
 from unlocked.store.migrations import build_recorded_run, drop_personal
-from unlocked.store.record import HISTORY, Record
 from unlocked.vision.data import DATASETS
+lazy from unlocked.store.record import HISTORY, Record
 
 FORMAT = 2  # version of the file format, in the first line of `runs.jsonl`; since 2, runs can be unfinished
 SETTINGS = "runs.jsonl"
 HISTORIES = "histories.parquet"
+_RUN_ID = re.compile(r'"run_id": "([^"]+)"')  # much faster than parsing the lines of runs that nobody asks for
 
 
 def portable_summary(summary: dict[str, Any]) -> dict[str, Any]:
@@ -76,46 +79,48 @@ def pack(records: Sequence[Record], path: Path) -> Path:
     return write_atomically(path, write)
 
 
+@contextmanager
+def _open(path: Path) -> Iterator[zipfile.ZipFile]:
+    """Open a pack. Raises `DataError` if it cannot be read."""
+    try:
+        with zipfile.ZipFile(path) as archive:
+            yield archive
+    except Exception as error:  # a damaged file can raise anything
+        raise DataError(f"{path}: cannot be read ({format_with_type(error)})") from None
+
+
+def read_lines(path: Path) -> list[tuple[str, str]]:
+    """Return the id of each run in a pack, and the line of JSON with its `settings` and `summary`."""
+    with _open(path) as archive:
+        head, *lines = archive.read(SETTINGS).decode().splitlines()
+        if (version := json.loads(head)["format"]) > FORMAT:
+            raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
+        return [(next(_RUN_ID.finditer(line, line.index('"summary":')))[1], line) for line in lines]
+
+
 @functools.lru_cache(maxsize=64)
 def _unpack(path: Path, *_checksums: int) -> tuple[list[tuple[str, str, Any]], pd.DataFrame]:
     """Return each run's id, line of JSON and rows in the histories, and the histories of all runs.
 
     Cached, because every table and figure of a scale reads the same file.
     """
-    with zipfile.ZipFile(path) as archive:
-        head, *lines = archive.read(SETTINGS).decode().splitlines()
-        if (version := json.loads(head)["format"]) > FORMAT:
-            raise ValueError(f"it has format {version}, of a later version; this one reads up to {FORMAT}")
+    lines = read_lines(path)
+    with _open(path) as archive:
         table = pd.read_parquet(io.BytesIO(archive.read(HISTORIES)))
-    ids = [json.loads(line)["summary"]["run_id"] for line in lines]
-    indices = table.groupby("run", observed=True).indices
-    rows = [indices.get(key, []) for key in list_keys(ids)]
-    return [*zip(ids, lines, rows, strict=True)], table.drop(columns="run").astype(HISTORY)
+        indices = table.groupby("run", observed=True).indices
+        keys = list_keys([name for name, _ in lines])
+        runs = [(name, line, indices.get(key, [])) for (name, line), key in zip(lines, keys, strict=True)]
+        return runs, table.drop(columns="run").astype(HISTORY)
 
 
 def read(path: Path, only: Container[str] | None = None) -> Iterator[tuple[dict[str, Any], pd.DataFrame]]:
-    """Yield the settings and summary of every run in a pack, or of those in `only`, with its history.
-
-    Raises `DataError` if the file cannot be read.
-    """
-    try:
-        with zipfile.ZipFile(path) as archive:
-            runs, histories = _unpack(path.absolute(), *(entry.CRC for entry in archive.infolist()))
-    except Exception as error:  # a damaged file can raise anything
-        raise DataError(f"{path}: cannot be read ({format_with_type(error)})") from None
+    """Yield the settings and summary of every run in a pack, or of those in `only`, with its history."""
+    with _open(path) as archive:
+        checksums = [entry.CRC for entry in archive.infolist()]
+    runs, histories = _unpack(path.absolute(), *checksums)
     for name, line, rows in runs:
         if only is None or name in only:
             yield json.loads(line), histories.take(rows)
-
-
-def read_records(path: Path, results: Path, wanted: Mapping[str, Run]) -> Iterator[Record]:
-    """Yield the records of the `wanted` runs that the file contains; none if there is no file.
-
-    Nothing is written: a record's folder is the one that it would have in `results`.
-    """
-    for line, history in read(path, wanted) if wanted and path.is_file() else ():
-        run = wanted[line["summary"]["run_id"]]
-        yield Record(integrity.folder_of(results, run), run, history, line["summary"])
 
 
 def read_as_trained(path: Path, results: Path, only: Container[str] | None = None) -> Iterator[Record]:

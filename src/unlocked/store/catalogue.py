@@ -1,26 +1,37 @@
-"""The catalogue of runs: what there is of each, where, and what the rest would cost. Needs no pandas or torch."""
+"""The one index of records, checkpoints and packs: which copy of a run counts, and what the rest would cost.
+
+Only loading a run needs pandas.
+"""
 
 import functools
+import json
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal, get_args
 
-from unlocked._utils import csv_reader, paths
+lazy import pandas as pd
+
+from unlocked._utils import paths
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning import shipped_files
 from unlocked.planning.config import read_yaml
 from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.plugin_code import UNREADABLE
-from unlocked.store import checkpoints, images, integrity, migrations, provenance
+from unlocked.store import archive, checkpoints, images, integrity, migrations, provenance
 from unlocked.store.folders import CHECKPOINT, RECORD, list_folders
 from unlocked.store.remarks import find_remark
+lazy from unlocked.store.record import HISTORY, Record, load_readable, load_unfinished
 
 START_UP_SECONDS = 0.5  # estimated core seconds that a training's job takes besides the training
+State = Literal["stale", "missing", "unfinished", "finished"]  # from the worst to the best
+Kind = Literal["nothing", "row", "pack", "checkpoint", "record"]  # likewise; a row has final values, but no history
+_EDITED_CODE = re.compile(r"r\d+-")
 
 
 def find_folder(results: Path, run_id: str) -> Path | None:
@@ -41,11 +52,23 @@ def can_draw(item: Item, runs: Collection[str]) -> bool:
 
 @dataclass(frozen=True)
 class Entry:
-    """What there is of a run. A stale one is damaged, or was made by code that gives other results."""
+    """A copy of a run. A stale one is damaged, or was made by code that gives other results."""
 
-    state: Literal["missing", "unfinished", "finished", "stale"]
-    place: Path | None = None  # its record, its checkpoint, or the table of runs with which it was packed
-    gradients: int = 0  # of an unfinished run
+    state: State = "missing"
+    kind: Kind = "nothing"
+    place: Path = Path(os.devnull)  # a record's folder, a checkpoint, a pack, or the table that has the row
+    summary: dict[str, Any] = field(default_factory=dict, repr=False)  # of all kinds but records
+    device: str = ""  # `cpu` or a GPU; of packs and rows
+
+    @property
+    def gradients(self) -> int:
+        """How far an unfinished run has come; 0 for others."""
+        return self.summary["counts"]["gradients"] if self.state == UNFINISHED else 0
+
+
+def rank_copy(entry: Entry) -> tuple[int, int, int]:
+    """Return a sort key that is largest for the copy of a run that counts: the best state, progress and kind."""
+    return get_args(State).index(entry.state), entry.gradients, get_args(Kind).index(entry.kind)
 
 
 class Catalogue:
@@ -54,67 +77,97 @@ class Catalogue:
     def __init__(self, plan: Plan, results: Path, figures: Path = Path(os.devnull)) -> None:
         self.results = results
         self.table = shipped_files.find_table(figures, plan.scale)
-        self.list_tables = functools.partial(shipped_files.list_tables, figures, plan.scale)
-        rows = [
-            (row, table)
-            for table in self.list_tables()
-            for _, row in csv_reader.read_rows(table, "table of runs", ("run", "seconds"), ("seconds", "gradients"))
-        ]
+        tables = shipped_files.list_tables(figures, plan.scale)
+        self.packs = [pack for table in tables for pack in shipped_files.list_packs(table)]
+        shipped_packs = shipped_files.list_packs(shipped_files.find_table(Path(os.devnull), plan.scale))
+        read_lines = functools.cache(lambda pack: dict(archive.read_lines(pack)))
+        self.shipped = {name for pack in shipped_packs for name in read_lines(pack.absolute())}
+        lines = {pack: read_lines(pack.absolute()) for pack in self.packs}
+        in_packs = set[str]().union(*lines.values())
+        rows = {
+            summary["run_id"]: (table, summary)
+            for table in tables
+            for summary in migrations.summarise_unpacked_rows(table, in_packs)
+        }
         recorded, begun = (
             {path.name for path in list_folders(results, plan.scale.name, [file])} for file in (RECORD, CHECKPOINT)
         )
-        variants = plan.find_variants([*recorded, *begun, *(row["run"] for row, _ in rows)])
+        variants = plan.find_variants([*recorded, *begun, *in_packs, *rows])
         self.variants = {name: [run.id for run in runs] for name, runs in variants.items()}  # in lower precisions
         self.runs = plan.possible_runs | {run.id: run for runs in variants.values() for run in runs}
         self.recorded = recorded & self.runs.keys()  # or stale
         self.begun = begun & self.runs.keys()
-        self.packed: dict[str, float] = {}  # finished runs that can be shown, with their seconds on a CPU or 0
-        self._listed: dict[str, Entry] = {}  # what the tables say
-        shipped = shipped_files.read_seconds(shipped_files.find_table(Path(os.devnull), plan.scale))
-        for row, table in rows:
-            self._add_row(row, table, row["run"] in shipped)
+        self._unpacked = rows.keys() & self.runs.keys()
+        self._packed_copies = self._index_packed(lines, rows)
+        best = {name: max(copies, key=rank_copy) for name, copies in self._packed_copies.items()}
+        self.packed = {name: entry for name, entry in best.items() if entry.state == "finished"}
         self.list_saved = functools.cache(lambda name: checkpoints.list_saved(self.folder(name)))
         self.is_valid = functools.cache(lambda name: integrity.is_valid(self.folder(name), self.runs[name]))
         self._slowness = functools.cache(self._measure_slowness)
 
-    def list_packs(self) -> list[Path]:
-        """Return the packs that belong to the tables of runs. Later packs override earlier ones."""
-        return [
-            path
-            for table in dict.fromkeys([*self.list_tables(), self.table])
-            for path in shipped_files.list_packs(table)
-        ]
+    def _index_packed(
+        self, lines: Mapping[Path, Mapping[str, str]], rows: Mapping[str, tuple[Path, dict[str, Any]]]
+    ) -> dict[str, list[Entry]]:
+        """Return the copies of the plan's runs outside the results. Those of later packs come first, and win ties."""
+        copies = {name: [self._judge_packed("row", *rows[name])] for name in self._unpacked}
+        for pack in reversed(self.packs):
+            for name in lines[pack].keys() & self.runs.keys():
+                line = json.loads(lines[pack][name])
+                entry = self._judge_packed("pack", pack, line["summary"], line["settings"]["runtime"]["device"])
+                copies.setdefault(name, []).append(entry)
+        return copies
 
-    def _add_row(self, row: Mapping[str, str], table: Path, is_shipped: bool) -> None:
-        """Register a run from a table of runs. Shipped runs count for any code, a user's only for the same code."""
-        name = row["run"]
-        run = self.runs.get(name)
-        code = row["code"] if re.match(r"r\d", row.get("code", "")) else "r0"  # a table cannot tell a fingerprint's age
-        is_stale = run is not None and run.runtime.reuse == "same_code" and code != run.code
-        has_own_images = run is not None and images.are_own(run)  # only its record tells whether they have changed
-        if has_own_images or (is_stale and not (is_shipped and "-" not in code)):
-            self.packed.pop(name, None)
-            self._listed[name] = Entry("stale", table)
-        elif row.get("status") != shipped_files.UNFINISHED:
-            self.packed[name] = float(row["seconds"] or 0) if row.get("device", "cpu") == "cpu" else 0.0
-            self._listed[name] = Entry("finished", table)
-        elif name not in self.packed:
-            listed = Entry("unfinished", table, int(float(row["gradients"])))
-            self._listed[name] = max(listed, self._listed.get(name, listed), key=lambda entry: entry.gradients)
+    def _judge_packed(self, kind: Kind, place: Path, summary: dict[str, Any], device: str = "cpu") -> Entry:
+        """Return the entry of a copy outside the results. Shipped runs count for any code, a user's for the same."""
+        run = self.runs[summary["run_id"]]
+        origin = summary["provenance"]
+        is_shipped = run.id in self.shipped and not _EDITED_CODE.match(origin["code"])
+        counts = is_shipped or run.runtime.reuse != "same_code" or integrity.has_same_code(origin, run)
+        state: State = "unfinished" if summary["status"] == UNFINISHED else "finished"
+        if not counts or images.are_own(run):  # only a record tells whether own images have changed
+            state = "stale"
+        device = ", ".join(dict.fromkeys(filter(None, (leg["device"] for leg in origin.get("legs", ()))))) or device
+        return Entry(state, kind, place, summary, device)
 
     def look_up(self, name: str) -> Entry:
-        """Return a run's state and place. A local record takes precedence over a packed one, even if it is stale."""
-        if name in self.recorded and self.is_valid(name):
-            return Entry("finished", self.folder(name))
-        listed = (
-            Entry("stale", self.folder(name)) if name in self.recorded else self._listed.get(name, Entry("missing"))
-        )
-        saved = self.find_checkpoint(name)
-        if saved and listed.state != "finished" and saved.gradients >= listed.gradients:
-            return Entry("unfinished", saved.path, saved.gradients)
-        if listed.state == "missing" and name in self.begun:
-            return Entry("stale", self.folder(name))
-        return listed
+        """Return the copy of a run that counts. While a stale record is being trained anew, no packed copy does."""
+        copies = []
+        if name in self.recorded:
+            copies.append(Entry("finished" if self.shows_record(name) else "stale", "record", self.folder(name)))
+        if saved := self.find_checkpoint(name):
+            copies.append(Entry("unfinished", "checkpoint", saved.path, saved.summary))
+        elif name in self.begun:
+            copies.append(Entry("stale", "checkpoint", self.folder(name)))
+        if not (saved and name in self.recorded):
+            copies += self._packed_copies.get(name, ())
+        return max(copies, key=rank_copy) if copies else Entry()
+
+    def load(self, name: str) -> Record | None:
+        """Return the copy of a run that counts, finished or not; None if it is missing or stale.
+
+        A packed run has the folder that its record would have. An unfinished one has a folder for each state, so that
+        its W&B run never passes for that of another.
+        """
+        run, folder = self.runs[name], self.folder(name)
+        if self.shows_record(name):  # also one of release 0.1.0, whose folder has another name
+            return next(load_readable([folder]), None)
+        entry = self.look_up(name)
+        if entry.state in ("missing", "stale"):
+            return None
+        if entry.kind == "checkpoint":
+            return load_unfinished(checkpoints.Saved(entry.place, None, entry.summary), run)
+        if entry.kind == "row":
+            return Record(folder, run, pd.DataFrame(columns=list(HISTORY)).astype(HISTORY), entry.summary)
+        if entry.state == UNFINISHED:
+            folder = self.results / run.scale / UNFINISHED / f"{name}-{entry.gradients}"
+        *_, (_, history) = archive.read(entry.place, {name})
+        return Record(folder, run, history, entry.summary)
+
+    def list_lacking_history(self, item: Item) -> set[str]:
+        """Return the runs of which only a table's row is left, unless the item shows only final accuracies."""
+        if item.cells and not item.curves and all(cell.metric == "accuracy" for cell in item.cells):
+            return set()
+        return {name for name in self._unpacked.intersection(item.possible_runs) if self.look_up(name).kind == "row"}
 
     def list_precisions(self, name: str) -> list[str]:
         """Return a run, and those that there are of the same experiment and seed in other precisions."""
@@ -123,18 +176,13 @@ class Catalogue:
 
     def choose_shown(self, name: str) -> str:
         """Return which of `list_precisions` cells show: a finished run before one that has begun, float32 first."""
-        states = ["finished", "unfinished", "missing", "stale"]
-        return min(self.list_precisions(name), key=lambda other: states.index(self.look_up(other).state))
+        return max(self.list_precisions(name), key=lambda other: get_args(State).index(self.look_up(other).state))
 
     def shows_record(self, name: str) -> bool:
         """Return whether tables and figures use a run's record here. They use none that is stale."""
         if name in self.recorded and UNREADABLE in self.runs[name].code:  # never valid, and trained at every call
             return not Path(f"{self.folder(name)}{checkpoints.PARTIAL}").exists()
         return self.is_valid(name)
-
-    def is_superseded(self, name: str) -> bool:
-        """Return whether a run's packed result must not be shown: it is stale, or the run is being trained anew."""
-        return name in self.unfinished or (name in self._listed and name not in self.packed)
 
     def find_checkpoint(self, name: str) -> checkpoints.Saved | None:
         """Return the checkpoint from which a run would go on here."""
@@ -144,7 +192,7 @@ class Catalogue:
     @functools.cached_property
     def unfinished(self) -> dict[str, str]:
         """How far each unfinished run has come, e.g. `epoch 12 of 100`."""
-        names = sorted(self.begun | (self._listed.keys() - self.packed.keys()) & self.runs.keys())
+        names = sorted(self.begun | (self._packed_copies.keys() - self.packed.keys()))
         entries = ((name, entry) for name in names if (entry := self.look_up(name)).state == "unfinished")
         return {name: checkpoints.describe_progress(self.runs[name], entry.gradients) for name, entry in entries}
 
@@ -165,10 +213,10 @@ class Catalogue:
 
     def has_result(self, name: str) -> bool:
         """Return whether a run needs no training: its record is valid or, without one, it was shipped."""
-        return self.look_up(name).state == "finished"
+        return self.is_valid(name) if name in self.recorded else name in self.packed
 
     def list_drawable(self, item: Item) -> set[str]:
-        """Return the runs with which an item can be drawn. Runs packed for other items may lack histories."""
+        """Return the runs with which an item can be drawn. Packed ones count only if the item was shipped."""
         return set(filter(self.shows_record, self.recorded)).union(
             self.unfinished if item.config.over_time else (),
             self.packed if was_shipped(item, self.table.parent.name, self.table.parents[1]) else (),
@@ -196,7 +244,13 @@ class Catalogue:
             pair for name in sorted(self.recorded & similar.keys()) for pair in self._read_local_timing(name, threads)
         ]
         if not timed and device == "cpu" and not decodes:
-            timed = [(run, self.packed[name]) for name, run in similar.items() if self.packed.get(name)]
+            packed = ((run, self.packed[name]) for name, run in similar.items() if name in self.packed)
+            timed = [
+                (run, seconds)
+                for run, entry in packed
+                if entry.device == "cpu" and (seconds := entry.summary["durations"]["wall_seconds"])
+                if find_remark(entry.summary).is_timed
+            ]
         estimated = sum(run.estimate().seconds for run, _ in timed)
         return sum(seconds for _, seconds in timed) / estimated if estimated else 1.0
 

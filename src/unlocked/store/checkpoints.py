@@ -45,9 +45,8 @@ class Saved:
         return int(self.summary["counts"]["gradients"])
 
     @property
-    def rank(self) -> tuple[int, bool]:
-        """A sort key that is larger for the better checkpoint: the later one, then the one in full precision."""
-        return self.gradients, not self.summary.get("small")
+    def rank(self) -> tuple[float, bool]:
+        return rank_progress(self.summary)
 
     def fits(self, run: Run) -> bool:
         """Return whether the current code and images can resume this checkpoint."""
@@ -57,6 +56,13 @@ class Saved:
     def read_rows(self) -> list[dict[str, Any]]:
         """Return the history, which ends with the training loss since the last evaluation."""
         return list(_read_progress(self.path, line=1))
+
+
+def rank_progress(summary: Mapping[str, Any]) -> tuple[float, bool]:
+    """Return a sort key that is larger for the later state of a run, then for the one in full precision."""
+    if summary["status"] != UNFINISHED:
+        return math.inf, True
+    return summary["counts"]["gradients"], not summary.get("small")
 
 
 def checkpoint_name(path: Path) -> str:

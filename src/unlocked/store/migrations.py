@@ -7,13 +7,14 @@ Snakemake imports this module at every start, so it imports pandas only when a h
 import functools
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
 lazy import pandas as pd
 
+from unlocked._utils import csv_reader
 from unlocked.errors import DataError, RemovedSettingError, SettingError
 from unlocked.papers.run import Run, Runtime
 from unlocked.planning import config
@@ -24,6 +25,9 @@ from unlocked.revision import digest
 from unlocked.settings import setting
 
 METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
+FINAL_VALUES = ["test_accuracy", "train_loss", "consensus_distance"]  # the metrics in a table of runs
+_ROW_NUMBERS = (*FINAL_VALUES, "gradients", "seconds", "memory_mb", "threads", "format")
+_ROW_TEXTS = ("run", "status", "code", "commit", "modified", "data", "data_sha256", "processor", "python", "torch")
 # Settings whose results changed after the time when a fingerprint was made of whole files.
 _CHANGED_SINCE_FILE_FINGERPRINTS = {
     "graph": "path",
@@ -200,6 +204,41 @@ def _summarise_checkpoint(state: Mapping[str, Any], name: str) -> dict[str, Any]
             "pieces": state["pieces"] or {},
             "data": {"name": "unknown", "source": "unknown", "checksum": state["images"] or "none"},
             "legs": [leg | dict.fromkeys(("hardware", "device", "threads", "cpu_seconds"))],
+        },
+    }
+
+
+def summarise_unpacked_rows(table: Path, packed: Container[str]) -> Iterator[dict[str, Any]]:
+    """Yield a summary for each finished run of a table that is in no pack. Earlier releases wrote such tables."""
+    lines = table.read_text(errors="replace").splitlines()[1:] if table.is_file() else []
+    if all(line.partition(",")[0] in packed for line in lines):
+        return
+    for _, row in csv_reader.read_rows(table, "table of runs", _ROW_TEXTS, _ROW_NUMBERS):
+        if row["run"] not in packed and row["status"] != UNFINISHED:
+            yield _summarise_row(row, table)
+
+
+def _summarise_row(row: Mapping[str, str], where: Path) -> dict[str, Any]:
+    numbers = {name: float(row[name]) for name in _ROW_NUMBERS if row.get(name)}
+    check_format({"format": int(numbers.get("format", 1))}, where)
+    steps = [0, int(numbers.get("gradients", 0))]
+    threads = int(numbers.get("threads", 1))
+    return {
+        "run_id": row["run"],
+        "status": row["status"],
+        "metrics": {name: numbers[name] for name in FINAL_VALUES if name in numbers},
+        "counts": {"gradients": steps[1]},
+        "durations": {"wall_seconds": numbers.get("seconds", 0.0)},
+        "peak_memory_mb": numbers.get("memory_mb", 0.0),
+        "provenance": {
+            "commit": row["commit"] or None,
+            "dirty": row["modified"].lower() == "true",
+            "versions": {name: row[name] for name in ("python", "torch")},
+            "hardware": {"processor": row["processor"]},
+            "threads": threads,
+            "code": row["code"] if row["code"].startswith("r") else "r0",  # a table cannot tell a fingerprint's age
+            "data": {"source": row["data"], "checksum": row["data_sha256"], "copies": row.get("data_copies", "")},
+            "legs": [{"steps": steps, "device": row.get("device", "cpu"), "from_small_state": False}],
         },
     }
 

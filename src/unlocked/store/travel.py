@@ -47,11 +47,10 @@ class Version:
     size: int = 0  # of the file
 
     @property
-    def rank(self) -> tuple[int, ...]:
-        """A sort key that is larger for the better version: finished first, then further, then in full precision."""
-        summary = self.record.summary
+    def rank(self) -> tuple[float, ...]:
+        """A sort key that is larger for the better version: finished first, then with a state, then further."""
         if self.record.unfinished:
-            return 0, bool(self.file), summary["counts"]["gradients"], not summary.get("small")
+            return 0, bool(self.file), *checkpoints.rank_progress(self.record.summary)
         return 1, self.size
 
     def covers(self, other: Version) -> bool:

@@ -90,7 +90,7 @@ def make_panels(item: Item, sources: Sources, groups: int) -> list[Any]:
     runs = list_shown_runs(item, sources)
     over_time = list_logged_metrics(runs)
     final = over_time.union(*(record.summary["metrics"] for record in runs))
-    complete = not item.left_out and sum(not record.history.empty for record in runs) == len(item.runs)
+    complete = not item.left_out and len(runs) == len(item.runs)
     drawn: list[Any] = []
     for kind, metric in ((kind, metric) for kind, metrics in item.config.panels.items() for metric in metrics):
         if metric in (final if kind == "final" else over_time):
@@ -168,15 +168,12 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
 
 def list_caveats(item: Item, sources: Sources) -> list[str]:
     """Return notes on where an item's W&B panels differ from its figure or table, e.g. by omitting runs."""
-    runs = list_shown_runs(item, sources)
     sentences = []
-    if bare := sum(record.history.empty for record in runs):
-        sentences.append(f"{bare} of {plural(len(runs), 'run')} (tag {sync.NO_HISTORY}): only final values are known.")
     if lost := len(list_shown_runs(item, sources, diverged=True)):
         sentences.append(
             f"Not shown: {plural(lost, 'run')} that diverged. To see all runs, remove the filter on status."
         )
-    if note := note_copies(sources.with_settings(sources.runs_of(item))):
+    if note := note_copies(sources.frames.runs.filter(item.runs, axis="index")):
         sentences.append(
             f"{note.strip()} Unlike our tables and figures, W&B's means over seeds do not keep them apart."
         )
@@ -231,7 +228,7 @@ def make_saved_view(key: str, title: str, drawn: list[Any], filters: str, by: li
     Runs are grouped `by` these columns. W&B finds the view again by its `key`.
     """
     runs = workspaces.RunsetSettings(
-        filters=f"{filters} and Tags() not in ['{sync.NO_HISTORY}'] and {_FINISHED} and {NOT_DIVERGED}",
+        filters=f"{filters} and {_FINISHED} and {NOT_DIVERGED}",
         groupby=[*map(workspaces.Metric, by)],
     )
     section = workspaces.Section(name="Mean and range over seeds", panels=drawn, is_open=True, pinned=True)
@@ -270,7 +267,7 @@ def list_views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
 
 
 def has_curves(sources: Sources) -> bool:
-    return bool(sources.finished or sources.catalogue.unfinished)
+    return any(name in sources.mirrored for name in sources.plan.runs)
 
 
 def write(sources: Sources) -> list[Path]:

@@ -11,7 +11,8 @@ from unlocked._utils import paths
 from unlocked.planning import shipped_files
 from unlocked.report import overview
 from unlocked.report.evidence import EvidenceTable
-from unlocked.report.sources import METRICS, Sources, describe_item
+from unlocked.report.sources import Sources, describe_item
+from unlocked.store.migrations import FINAL_VALUES
 from unlocked.tracking import sync
 from unlocked.tracking.logger import (
     BASE_SETTINGS,
@@ -22,7 +23,7 @@ from unlocked.tracking.logger import (
     shorten_tag,
 )
 
-VALUES = ("status", *METRICS, "wall_seconds", "commit", "conditions")  # results per run
+VALUES = ("status", *FINAL_VALUES, "wall_seconds", "commit", "conditions")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
 
 
@@ -81,7 +82,7 @@ def _artifact_name(name: str) -> str:
 
 def tabulate_runs(sources: Sources) -> Any:
     """Return a table of all runs with known results: their final values, and the settings in which they differ."""
-    known = sources.runs.runs
+    known = sources.frames.runs
     settings = sources.settings_of(known.index)
     settings = settings.loc[:, settings.astype(str).nunique() > 1]
     table = known.reindex(index=settings.index, columns=list(VALUES)).join(settings).rename_axis("run").reset_index()
@@ -91,7 +92,7 @@ def tabulate_runs(sources: Sources) -> Any:
 
 def make_data_artifacts(sources: Sources) -> list[Any]:
     """Return an artifact for each used copy of a data set, with its source and checksum, but without the data."""
-    known = sources.runs.runs.reindex(columns=["data.name", "data_source", "data_checksum"])
+    known = sources.frames.runs.reindex(columns=["data.name", "data_source", "data_checksum"])
     artifacts = []
     for name, source, checksum in (
         known.dropna().drop_duplicates(["data.name", "data_checksum"]).itertuples(index=False)

@@ -27,7 +27,6 @@ PARALLEL_RUNS = 8  # runs written in parallel, since most of the time is spent w
 SUMMARY = "summary"  # how the ids of summary runs begin
 # W&B would record the present machine and checkout, not those of the run, in 0.1 s each.
 REPLAY_SETTINGS = {"disable_git": True, "x_disable_meta": True, "x_disable_machine_info": True, "x_disable_stats": True}
-NO_HISTORY = "history:none"  # tag of runs that only a table of runs knows
 
 
 @dataclass(frozen=True)
@@ -48,13 +47,9 @@ class RemoteRun:
 def replay(record: Record, sources: Sources, **options: Any) -> Path:
     """Write a record as a W&B run, and return the folder of W&B's files. `options` are arguments of `wandb.init`."""
     tags = logger.list_tags(record.run, sources.plan.items_of(record.run_id), record.summary["provenance"]["commit"])
-    if record.history.empty:
-        tags.append(NO_HISTORY)
-        notes = ["Only settings and final values are known, from runs.csv."]
-    else:
-        copies = record.summary["provenance"]["data"].get("copies", "")
-        notes = [describe_run(record.run, copies), record.conditions and f"It was trained {record.conditions}."]
-        notes += [f"It {record.describe_restarts()}."] * bool(record.restarts)
+    copies = record.summary["provenance"]["data"].get("copies", "")
+    notes = [describe_run(record.run, copies), record.conditions and f"It was trained {record.conditions}."]
+    notes += [f"It {record.describe_restarts()}."] * bool(record.restarts)
     opened = logger.open_run(record.run, tags, REPLAY_SETTINGS, notes=" ".join(filter(None, notes)), **options)
     logger.log_rows(opened, record.history.to_dict("records"))
     logger.finish_run(opened, 0, {"status": record.summary["status"], **record.summary["metrics"]})
@@ -143,11 +138,8 @@ def is_deleted(name: str, to: dict[str, str]) -> bool:
 
 def choose_id(record: Record, remote_runs: Collection[str]) -> str:
     """Return the id under which a project has a training, or else its usual one."""
-    if record.history.empty:
-        usual = name_state(record)
-    else:
-        written = logger.read_id(logger.working_folder(record.folder) if record.unfinished else record.folder)
-        usual = written or logger.name_training(record.run, record.history["wall_time"].iloc[0])
+    written = logger.read_id(logger.working_folder(record.folder) if record.unfinished else record.folder)
+    usual = written or logger.name_training(record.run, record.history["wall_time"].iloc[0])
     candidates = [*logger.list_ids(usual), name_state(record)]  # earlier releases sent shipped runs under the last
     return next((name for name in candidates if name in remote_runs), usual)
 

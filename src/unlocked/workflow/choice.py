@@ -3,16 +3,13 @@
 import functools
 import heapq
 import math
-import os
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from unlocked._utils.units import human_time, join_words, plural
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
-from unlocked.planning import shipped_files
 from unlocked.planning.plan import CLAIMS, Item, Plan
 from unlocked.planning.selection import Selected, note_unmatched, select_cells
 from unlocked.planning.study import Study
@@ -184,18 +181,14 @@ def _drop_done(setup: Setup, scope: Sequence[Item], wanted: set[str]) -> list[st
 def _list_packed(setup: Setup, scope: Sequence[Item], names: set[str]) -> set[str]:
     """Return those of the runs whose shipped or packed results stand for a training.
 
-    They do not once the user has edited code that trains, nor if an item needs a history that was not shipped.
+    They do not once the user has edited code that trains, nor if an item needs a history that was not kept.
     """
     if setup.settings.again:
         return set()
-    plan = setup.plan
-    packed = set(filter(setup.catalogue.has_result, names))
-    if plan.runtime.get("reuse", "same_code") == "same_code":
-        shipped = shipped_files.read_seconds(shipped_files.find_table(Path(os.devnull), plan.scale))
-        packed -= {name for name in packed & shipped.keys() if plan.possible_runs[name].find_edits()}
-    drawn_anew = (item for item in scope if plan.overrides or not was_shipped(item, plan.scale.name))
-    if curves := packed & {name for item in drawn_anew if not item.cells for name in item.runs}:
-        packed -= curves.difference(*map(shipped_files.read_packed_ids, setup.catalogue.list_packs()))
+    catalogue = setup.catalogue
+    packed = set(filter(catalogue.has_result, names)).difference(*map(catalogue.list_lacking_history, scope))
+    if setup.plan.runtime.get("reuse", "same_code") == "same_code":
+        packed -= {name for name in packed & catalogue.shipped if catalogue.runs[name].find_edits()}
     return packed
 
 
