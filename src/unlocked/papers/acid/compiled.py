@@ -99,6 +99,12 @@ class CompiledEngine(Engine):
         count, length = matrix.shape
         return matrix.new_zeros(count, length + -length % ROW_ALIGNMENT)[:, :length].copy_(matrix)
 
+    def restore(self, state: dict[str, Any]) -> None:
+        """Copy row by row: a whole matrix would reach the padded rows through another one on the GPU."""
+        for name, tensor in self.state().items():
+            for row, saved in zip(tensor, state[name], strict=True):
+                row.copy_(saved)
+
     def execute(self, events: Schedule, gradients: np.ndarray, averagings: np.ndarray, source: Any) -> None:
         if self._lanes is None:
             self._lanes = Lanes(
