@@ -17,7 +17,7 @@ from unlocked.training import checkpoint, runner
 from unlocked.vision import blocks
 
 BRIEF = {"runtime.compile": True, "optim.epochs": 1, "evaluation.points": 2}
-TRUSTING = mock.patch.object(repeated_passes, "differ", lambda *_: False)  # forward mode compares two passes' numbers
+TRUSTING = mock.patch.object(repeated_passes, "differ", mock.Mock(return_value=False))  # forward mode compares numbers
 
 
 def list_steps(outcome):
