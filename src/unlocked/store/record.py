@@ -257,25 +257,18 @@ def load_unfinished(saved: checkpoints.Saved, run: Run | None = None) -> Record:
     return Record(saved.path.parent.with_suffix(""), run, history, saved.summary)
 
 
-def load_latest(
-    results: Path, scale: str | None, planned: Mapping[str, Run], loaded: Iterable[Record] = ()
-) -> dict[str, Record]:
+def load_latest(results: Path, scale: str | None, planned: Mapping[str, Run]) -> dict[str, Record]:
     """Return the latest state of every run on disk by id, planned or not. Damaged ones are skipped with a message.
 
-    This is the checkpoint of a training under way, else the record, else a checkpoint that was kept apart. Records
-    among the `loaded` ones are not read again.
+    This is the checkpoint of a training under way, else the record, else a checkpoint that was kept apart.
     """
-    records = {record.folder: record for record in loaded}
     latest: dict[str, Record] = {}
     for folder in list_folders(results, scale):
         saved = checkpoints.list_saved(folder)
         if is_record(folder):
             saved = [record for record in saved if record.path.parent == partial_folder(folder)]
         try:
-            if saved:
-                record = load_unfinished(saved[0], planned.get(folder.name))
-            else:
-                record = records.get(folder) or load(folder)
+            record = load_unfinished(saved[0], planned.get(folder.name)) if saved else load(folder)
         except DataError as error:
             say(str(error))
             continue
