@@ -20,6 +20,6 @@ nav:
   - index.md
   - The artifact:
       - What ran: [results.md, verdicts.md, gallery.md, check.md, differences.md]
-      - Running it: [artifact.md, install.md, data.md, cells.md, long_runs.md, cluster.md, costs.md, tracking.md]
+      - Running it: [artifact.md, install.md, data.md, cells.md, long_runs.md, gpu.md, cluster.md, costs.md, tracking.md]
       - Reading it: [design.md, sheets.md, commands.md, settings.md]
   - The library: [async_gossip.md, forward_gradient.md, stages.md, api.md, own_method.md, studies.md]

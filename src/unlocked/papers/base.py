@@ -24,6 +24,7 @@ class Training(Protocol):
     - `gradients`, their number so far, if a step is not one gradient;
     - `glance(gradients)`, a `Measurement` of the training loss since the last evaluation, which changes nothing;
     - `take_recent(gradients)`, called after every step: a `Measurement` to record between evaluations, or None;
+    - `fast_path`, the `FastPath` of a compiled step, or None;
     - `weights()`, the last tested network, which has the structure of the static `build_model(run, data)`.
     """
 
