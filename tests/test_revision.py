@@ -99,7 +99,8 @@ def test_a_new_revision_trains_only_its_runs_again(results, monkeypatch):
 
 
 @pytest.mark.parametrize("name", RUNS)
-def test_all_code_that_a_training_executes_is_watched(name):
+def test_all_code_that_a_training_executes_is_watched(name, monkeypatch):
+    monkeypatch.setattr("torch.nn.modules.module._global_module_registration_hooks", {})  # of other tests' nets
     run = config.run_from(RUNS[name] | SHORT)
     data = runner.load_data(runner.data_key(run))
     executed = set()

@@ -169,7 +169,7 @@ def test_the_page_on_own_methods_can_be_followed(site: Path, tmp_path: Path) -> 
     for path in (ROOT / "examples").glob("my_*.py"):
         assert len(path.read_text().splitlines()) <= 30
         shutil.copy(path, tmp_path)
-    study, command = (ROOT / "docs" / "own_method.md").read_text().split("```")[1::2]
+    study, command, *_ = (ROOT / "docs" / "own_method.md").read_text().split("```")[1::2]
     (tmp_path / "dfa.yaml").write_text(study.removeprefix("yaml"))
     script = f'unlocked() {{ "{sys.executable}" -P -m unlocked "$@"; }}\n{command}'
     environment = {key: value for key, value in os.environ.items() if not key.startswith("WANDB_")}

@@ -55,7 +55,10 @@ class Target:
         return self.uses_heads or self.uses_next
 
     def compute(self, whole: Tensor | None, own: Tensor | None, of_next: Tensor | None, /, **options: Any) -> Tensor:
-        """Compute the target from three gradients: `whole` (the net's loss), `own` and `of_next` (local losses)."""
+        """Compute the target from three gradients: `whole` (the net's loss), `own` and `of_next` (local losses).
+
+        The `options` go to its function.
+        """
         gradients = (whole, own, of_next) if self.uses_next else (whole, own)
         return self.function(*gradients, **options)
 

@@ -99,6 +99,8 @@ def load_scale(source: str, overrides: Iterable[str] = ()) -> Scale:
             right = f"names its scale, so it needs a name of letters, digits, _ and - other than {', '.join(SCALES)}"
             raise SettingError("scale", source, right)
     else:
+        if Path(source).suffix and source not in list_scale_names():
+            raise SettingError("scale", source, "a sheet must end in .csv or .tsv: save it as 'CSV UTF-8'")
         name = choose("scale", source, list_scale_names())
         files = sorted((FOLDER / name).glob(SHEETS))
         about = read_yaml(path) if (path := FOLDER / name / "about.yaml").is_file() else {}
