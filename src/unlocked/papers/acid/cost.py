@@ -104,7 +104,7 @@ def _count_gpu_values(run: Run, lanes: int) -> float:
     state = vectors * net.parameters * (run["workers"] if run.get("graph") else 1)
     averaging = net.parameters * (17 if run["method"] == "acid" else 11)  # mostly the evaluation's means in float64
     batches = run["workers"] if run.get("graph") or run.is_compiled else 1  # that are prepared at once
-    images = 2 * batches * batch_size * shape["channels"] * shape["size"] ** 2
+    images = 2.3 * batches * batch_size * shape["channels"] * shape["size"] ** 2
     activations = net.activations * batch_size * (0.55 if run["runtime.precision"] == "bfloat16" else 1.25)
     evaluation = networks.count_evaluation_values(run["model.name"], shape["size"], run["model.width"])
     if run.is_compiled:  # each lane keeps its memory to itself
