@@ -205,6 +205,7 @@ class Checkpoint:
     def _write_on(self, stream: torch.cuda.Stream, state: dict[str, Any]) -> None:
         with torch.cuda.stream(stream):
             self._write(state)
+        state.clear()  # before `wait` returns, or the next copy could come beside this one
 
     def _write(self, state: dict[str, Any]) -> None:
         self.latest = save_checkpoint(state, self.folder, self.latest)
