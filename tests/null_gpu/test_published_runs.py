@@ -22,16 +22,17 @@ def test_the_cases_cover_the_sheets():
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize(("name", "setup", "is_compiled"), [*PLAIN, *COMPILED])
-def test_a_run_steps_evaluates_pauses_and_resumes_in_its_memory(name, setup, is_compiled, on_gpu, results):
+def test_a_run_steps_evaluates_pauses_and_resumes_in_its_memory(name, setup, is_compiled, on_new_gpu, results):
+    """In a new process, as an earlier run's small tensors can hold on to its large blocks."""
     run = shorten(find_published(CASES[name][0]))
     run = change(run, runtime=SETUPS[setup] | ({"compile": is_compiled} if run.processes == 1 else {}))
-    outcome = on_gpu(pause_and_finish, run, results)
+    outcome = on_new_gpu(pause_and_finish, run, results)
     assert (outcome["summary"]["status"], outcome["faults"]) == ("completed", 0)
     steps = [leg["step"] for leg in outcome["summary"]["provenance"]["legs"]]
     assert steps == ["fused and replayed" if is_compiled else "plain"] * 2, outcome["said"]
     assert not outcome["warnings"]
     if run.processes == 1:  # the peak depends on the order in which steps and evaluations reserve their blocks
-        reserved = max(outcome["reserved_mb"], on_gpu(take_steps, run)["reserved_mb"])
+        reserved = max(outcome["reserved_mb"], on_new_gpu(take_steps, run)["reserved_mb"])
         assert 1 <= (run.estimate().memory_mb - PROCESS_MB) / reserved <= 1.3
 
 

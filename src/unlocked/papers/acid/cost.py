@@ -19,7 +19,7 @@ OVERHEAD_FACTORS = {"mlp": 0.6, "conv": 4.0, "resnet18": 20.0, "resnet50": 50.0}
 REPLAY_SECONDS = 2e-4  # Python's seconds per gradient of the compiled step
 MEASURES_OF_DISAGREEMENT = 6  # forward passes over the images per measurement
 LANES = 4  # in which workers' gradients overlap, if the images are too small for one batch to fill a GPU
-WORKSPACE = 2**24  # floats that cuBLAS and small tensors take on each stream
+WORKSPACE = 2**24  # floats that cuBLAS and small tensors take
 
 
 def estimate_bookkeeping(run: Run, gradients: float) -> CostEstimate:
@@ -108,7 +108,7 @@ def _count_gpu_values(run: Run, lanes: int) -> float:
     activations = net.activations * batch_size * (0.55 if run["runtime.precision"] == "bfloat16" else 1.25)
     evaluation = networks.count_evaluation_values(run["model.name"], shape["size"], run["model.width"])
     if run.is_compiled:  # each lane keeps its memory to itself
-        work = evaluation + lanes * (activations + 2 * net.parameters + WORKSPACE)
+        work = evaluation + lanes * (activations + 2 * net.parameters + WORKSPACE / 2)
     else:
         work = max(evaluation, activations)
     return float(state + run.processes * (averaging + images + work + WORKSPACE))
