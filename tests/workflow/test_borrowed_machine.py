@@ -34,8 +34,8 @@ def test_a_run_pauses_on_one_machine_and_ends_on_the_next(tmp_path):
 
     said, table = call("first", "until=12", "hours=1")
     assert "1 run paused" in said
-    assert "epoch 12 of 60" in said
-    assert re.search(r"all-reduce +\| +epoch 12 of 60 ", table)
+    assert "epoch 12 of 50" in said
+    assert re.search(r"all-reduce +\| +epoch 12 of 50 ", table)
     said, table = call("second", "hours=1")
     (ended,) = map(record.load, record.load_all(tmp_path / "drive")["folder"])
     assert len(ended.summary["provenance"]["legs"]) == 2
