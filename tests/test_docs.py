@@ -19,11 +19,16 @@ from types import ModuleType
 
 import pytest
 from PIL import Image
+from snakemake.cli import parse_args, parse_config
 
 import flow
 from fakes import wandb_server
 from unlocked import cli
 from unlocked.planning.config import ROOT
+from unlocked.workflow.check import plan_check
+from unlocked.workflow.choice import choose_work
+from unlocked.workflow.reproduce import complete_arguments
+from unlocked.workflow.setup import read_setup
 
 PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").glob("*.md"))]
 README = (ROOT / "README.md").read_text()
@@ -64,8 +69,9 @@ def folder(tmp_path_factory):
     return folder
 
 
+@pytest.mark.parametrize("is_dry_run", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize("line", CASES)
-def test_commands(line, folder):
+def test_commands(line, is_dry_run, folder):
     """The options of every documented command exist, and every call of the workflow can be planned.
 
     What a command does is tested with its code.
@@ -81,13 +87,13 @@ def test_commands(line, folder):
     elif words[:2] == ["python3", "reproduce.py"] and cli.insert_reproduce(rest[1:]) == rest[1:]:
         cli.parser().parse_args(rest[1:])
     elif program == "snakemake" or words[:2] == ["python3", "reproduce.py"]:
-        plan_call(rest[program == "python3" :], folder)
+        plan_call(rest[program == "python3" :], folder, is_dry_run)
     elif program == "wandb":
         assert rest[0] in ("leet", "sync", "sweep", "agent"), line
 
 
-def plan_call(words, folder):
-    """Make a dry run, unless one with these targets and settings has been made."""
+def plan_call(words, folder, is_dry_run=True):
+    """Plan a call, by Snakemake or in this process, unless one with these targets and settings has been planned."""
     if words[:1] in (["test"], ["x"]) or {"--version", "--help", "key=value", "-s"} & {*words}:
         return
     words = [str(ROOT / word) if word.startswith("profiles/") else word for word in words if word not in ("x", "-n")]
@@ -95,11 +101,23 @@ def plan_call(words, folder):
         del words[words.index("--sdm") :]
     if "--cores" in words:
         del words[words.index("--cores") : words.index("--cores") + 2]
-    plan_once(tuple(words), folder)
+    (run_dry if is_dry_run else choose_runs)(tuple(words), folder)
 
 
 @functools.cache
-def plan_once(words, folder):
+def choose_runs(words, folder):
+    _, parsed = parse_args(complete_arguments(words))
+    settings = parse_config(parsed.config) if parsed.config else {}
+    if "plugins" in settings or "study" in settings:  # they would stay registered in this process
+        return run_dry(words, folder)
+    with contextlib.chdir(folder):
+        if "check" in parsed.targets:
+            return plan_check(settings, cores=2)
+        return choose_work(read_setup(settings), parsed.targets)
+
+
+@functools.cache
+def run_dry(words, folder):
     done = flow.finish(
         [sys.executable, "-m", "unlocked", "reproduce", "-n", "-q", "rules", "--nocolor", *words], folder
     )

@@ -165,6 +165,7 @@ def test_installed_it_works_in_an_empty_folder(python: Callable, tmp_path: Path)
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_page_on_own_methods_can_be_followed(site: Path, tmp_path: Path) -> None:
     for path in (ROOT / "examples").glob("my_*.py"):
         assert len(path.read_text().splitlines()) <= 30

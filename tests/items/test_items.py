@@ -261,9 +261,8 @@ def test_the_ring_has_our_accuracies_and_the_published_ones(of):
     runs = context.frames.runs
     figure = made(context)
     legend = {text.get_text() for text in figure.canvas.legends[0].texts}
-    assert legend == {
-        f"{name_method(run.method, run.rate)}: {100 * run.test_accuracy:.1f} %" for run in runs.itertuples()
-    }
+    means = runs.groupby(["method", "rate"], dropna=False)["test_accuracy"].mean()
+    assert legend == {f"{name_method(*method)}: {100 * mean:.1f} %" for method, mean in means.items()}
     assert set(figure.numbers.loc[figure.numbers["rate"].isna(), "method"]) == {"allreduce"}
     ring = {"workers": 64, "graph": ["ring", None]}
     cells = [cell for cell in ITEMS["acid_table_4"].cells if matches(cell.settings, ring)]

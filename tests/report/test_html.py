@@ -171,6 +171,7 @@ def test_a_label_names_what_differs_from_the_paper(page: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_command_of_the_page_fills_its_cell(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     plan = Plan("quick", ["acid.training.optim.epochs=2"])

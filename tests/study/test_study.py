@@ -241,6 +241,7 @@ def test_a_dry_run_says_the_runs_in_a_few_lines():
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_failed_upload_costs_no_table(monkeypatch):
     monkeypatch.setenv("HOME", str(Path.cwd()))
     monkeypatch.delenv("WANDB_API_KEY", raising=False)
@@ -531,6 +532,7 @@ def test_the_report_is_uploaded_with_its_runs(monkeypatch, tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_guess_on_own_images():
     for number, pixels in enumerate(np.random.default_rng(0).integers(0, 128, (80, 8, 8, 3), np.uint8)):
         path = Path(f"data/pets/class{number % 2}/{number}.png")

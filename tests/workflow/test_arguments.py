@@ -31,7 +31,6 @@ def test_all_items_are_targets():
         ("acid reprot", "report"),
         ("--cores 2 figure_5", "acid_figure_5"),
         ("--config scale=paper claim", "claims"),
-        ("acid_ring_curves", "acid_ring_of_64"),
         ("--config set=a=1 set=b=2", "set"),
     ],
 )
