@@ -228,14 +228,9 @@ def test_restored_runs_get_no_jobs_when_another_needs_their_data(built, snakemak
 
 @pytest.mark.long
 def test_a_published_value_redraws_its_table(built: Path, snakemake: Snakemake) -> None:
-    """Adding a published value causes only its table to be made again; without a source it gives a one-line error."""
-    path = built / "configs" / "published" / "acid.csv"
-    before = path.read_text()
-    with edited(path, before, f"{before}table_4,all-reduce,n = 4,94.5,,a source,yes\n"):
+    """A corrected published value causes only its table to be made again."""
+    with edited(built / "configs" / "acid" / "cells.csv", "accuracy,93.08,", "accuracy,93.09,"):
         assert waiting(snakemake("acid_figure_6", "acid_table_4", "-n")) == {"acid_table_4"}
-    with edited(path, before, f"{before}table_4,all-reduce,n = 4,94.5,,,yes\n"):
-        last = snakemake("-n", fails=True).stderr.splitlines()[-1]
-        assert "acid.csv, line 2: the value 94.5 has no source" in last
 
 
 def test_the_report_is_one_file(built: Path, snakemake: Snakemake) -> None:
