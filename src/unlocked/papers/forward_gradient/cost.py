@@ -88,6 +88,6 @@ def _count_gpu_values(run: BlockRun, net: networks.Cost, heads: networks.Cost, o
         2**24 + max(evaluation, 2.4 * activations) + 3.6 * weights + 2 * (heads.parameters + learning_heads + noise)
     )
     if run.is_compiled:  # the graphs keep their memory to themselves
-        values += 0 if method.target == "local" else 0.3 * activations
+        values += 0.8 * weights if method.target == "local" else 0.3 * activations
         values += (1.5 if run["runtime.precision"] == "bfloat16" else 3.2) * (weights + learning_heads + noise)
     return float(values)
