@@ -170,3 +170,15 @@ def dense_net(*blocks: nn.Module, samples: int = 5, classes: int = 3) -> Net:
     torch.manual_seed(0)
     heads = nn.ModuleList(nn.Linear(4, classes) for _ in blocks).double()
     return Net(nn.ModuleList(blocks).double(), heads, normal(samples, 4), torch.arange(samples) % classes)
+
+
+class Around(nn.Module):
+    """A function of the input and of some layers, as a module."""
+
+    def __init__(self, function, *layers):
+        super().__init__()
+        self.function = function
+        self.layers = nn.ModuleList(layers)
+
+    def forward(self, x):
+        return self.function(x, *self.layers)

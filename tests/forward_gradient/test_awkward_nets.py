@@ -11,7 +11,7 @@ from torch import nn
 from torch.nn.functional import cross_entropy
 from torch.utils.checkpoint import checkpoint
 
-from forward_gradient.conftest import generator, normal
+from forward_gradient.conftest import Around, generator, normal
 from unlocked._utils.generators import GlobalGenerators
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, guesses, reference
@@ -28,16 +28,6 @@ SPACES = {
 }
 
 # All parts map (N, 4) to (N, 4).
-
-
-class Function(nn.Module):
-    def __init__(self, function, *layers):
-        super().__init__()
-        self.function = function
-        self.layers = nn.ModuleList(layers)
-
-    def forward(self, x):
-        return self.function(x, *self.layers)
 
 
 class Scaled(nn.Module):
@@ -138,15 +128,15 @@ class HiddenGenerator:
 PARTS = {
     "linear": lambda: nn.Linear(4, 4),
     "frozen": lambda: nn.Linear(4, 4).requires_grad_(False),
-    "unused": lambda: Function(lambda x, _: x.sin(), nn.Linear(4, 4)),
-    "used twice": lambda: Function(lambda x, layer: layer(layer(x).tanh()), nn.Linear(4, 4)),
+    "unused": lambda: Around(lambda x, _: x.sin(), nn.Linear(4, 4)),
+    "used twice": lambda: Around(lambda x, layer: layer(layer(x).tanh()), nn.Linear(4, 4)),
     "shared": lambda: nn.Linear(4, 4),  # one for the whole net
-    "in place": lambda: Function(lambda x: x.mul_(2).add_(1)),
-    "checkpoint": lambda: Function(lambda x, layer: checkpoint(layer, x, use_reentrant=False), nn.Linear(4, 4)),
-    "detach": lambda: Function(lambda x: x * x.detach().cos()),
-    "no_grad": lambda: Function(rounded),
-    "no_grad, in place": lambda: Function(rounded_in_place),
-    "no_grad, view": lambda: Function(times_own_column),
+    "in place": lambda: Around(lambda x: x.mul_(2).add_(1)),
+    "checkpoint": lambda: Around(lambda x, layer: checkpoint(layer, x, use_reentrant=False), nn.Linear(4, 4)),
+    "detach": lambda: Around(lambda x: x * x.detach().cos()),
+    "no_grad": lambda: Around(rounded),
+    "no_grad, in place": lambda: Around(rounded_in_place),
+    "no_grad, view": lambda: Around(times_own_column),
     "no_grad, weight": lambda: Gain(times_gain_twice),
     "dropout": lambda: nn.Dropout(0.3),
     "torch": lambda: Scaled(lambda _: torch.rand(4)),
@@ -156,7 +146,7 @@ PARTS = {
     "own generator of NumPy": lambda: Scaled(lambda layer: layer.source.random(4), np.random.default_rng(0)),
     "hidden generator": lambda: Scaled(HiddenGenerator()),
     "complex weights": lambda: Gain(lambda x, gain: torch.fft.ifft(torch.fft.fft(x) * gain).real, torch.complex128),
-    "complex features": lambda: Function(lambda x: (torch.fft.fft(x) * (1 + 2j)).imag),
+    "complex features": lambda: Around(lambda x: (torch.fft.fft(x) * (1 + 2j)).imag),
     "BatchNorm": lambda: nn.BatchNorm1d(4),
     "buffer": lambda: Scaled(lambda layer: layer.level.mul_(0.5)),
     "buffer, by data": lambda: Scaled(lambda layer: layer.level.data.mul_(0.5)),
@@ -165,7 +155,7 @@ PARTS = {
     "forward hook": lambda: hooked("register_forward_hook", lambda _, __, outputs: outputs.sin()),
     "forward pre-hook": lambda: hooked("register_forward_pre_hook", lambda _, inputs: inputs[0].sin()),
     "backward hook": lambda: hooked("register_full_backward_hook", lambda _, found, __: (found[0] * 2,)),
-    "gradient hook": lambda: Function(reverse_gradient),
+    "gradient hook": lambda: Around(reverse_gradient),
 }
 # Finite differences see values alone, and these parts give the gradient another than the value's.
 CHANGE_THE_GRADIENT = {name for name in PARTS if name.startswith(("detach", "no_grad", "backward", "gradient"))}
@@ -334,7 +324,7 @@ def test_a_random_layer_with_weights_is_refused_per_sample(mode):
 def test_blocks_with_complex_outputs(guess, space, mode):
     torch.manual_seed(0)
     blocks = [Gain(torch.mul, torch.complex128), Gain(lambda x, gain: (x * gain).tanh(), torch.complex128)]
-    auxiliaries = [Function(lambda x, layer: layer(x.abs() + x.imag), nn.Linear(4, 3).double()) for _ in blocks]
+    auxiliaries = [Around(lambda x, layer: layer(x.abs() + x.imag), nn.Linear(4, 3).double()) for _ in blocks]
     method = make_method("global", guess, mode, space=space)
     noise, same_noise = (guesses.make_noise_sampler(generator=generator(1)) for _ in range(2))
     net = ForwardGradient(blocks, auxiliaries, method, noise=noise)

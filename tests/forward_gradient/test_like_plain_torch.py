@@ -16,7 +16,7 @@ from torch import nn
 from torch.nn import functional as F
 from torch.utils.checkpoint import checkpoint
 
-from forward_gradient.conftest import SPACES
+from forward_gradient.conftest import SPACES, Around
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, heads, split
 
@@ -68,16 +68,6 @@ def batches(dtype=torch.float64):
 
 
 # Layers and idioms all map (N, tokens, 4) to the same shape.
-
-
-class Around(nn.Module):
-    def __init__(self, use, *layers):
-        super().__init__()
-        self.use = use
-        self.layers = nn.ModuleList(layers)
-
-    def forward(self, x):
-        return self.use(x, *self.layers)
 
 
 def normalised():
