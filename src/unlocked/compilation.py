@@ -14,13 +14,11 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
-from torch.nn.utils.stateless import _reparametrize_module
-from torch.utils._pytree import TreeSpec, tree_flatten, tree_leaves, tree_unflatten
-lazy from torch._dispatch.python import enable_python_dispatcher
-lazy from torch._inductor import standalone_compile
 lazy from torch.fx.experimental.proxy_tensor import make_fx
 
+from unlocked._utils import torch_internals
 from unlocked._utils.console import say
+from unlocked._utils.torch_internals import TreeSpec, standalone_compile, tree_flatten, tree_leaves, tree_unflatten
 from unlocked.errors import format_with_type
 
 OPTIONS = {
@@ -36,7 +34,7 @@ def substituted(module: nn.Module, tensors: Mapping[str, Tensor]) -> Iterator[No
     """Let a module compute with other parameters and buffers, given by name. The parameters get gradients."""
     trained = {name for name, parameter in module.named_parameters() if parameter.requires_grad}
     leaves = {name: tensor.detach().requires_grad_() if name in trained else tensor for name, tensor in tensors.items()}
-    with _reparametrize_module(module, leaves), torch.enable_grad():
+    with torch_internals.reparametrized(module, leaves), torch.enable_grad():
         yield
 
 
@@ -97,15 +95,13 @@ class Compiled:
         """Return the compiled function, after it has run on copies of the arguments."""
         decompositions = {
             torch.ops.aten.convolution_backward.default: _differentiate_on_one_pixel,
-            torch.ops.aten._foreach_norm.Scalar: _compute_norms,
+            torch_internals.FOREACH_NORM: _compute_norms,
         }
         # Only the Python dispatcher declares that BatchNorm changes its statistics.
-        with enable_python_dispatcher(), torch.autograd.set_multithreading_enabled(False):
+        with torch_internals.enable_python_dispatcher(), torch.autograd.set_multithreading_enabled(False):
             graph = make_fx(self._call_flat, decompositions, tracing_mode="fake")(*copies)
         os.environ.setdefault("TRITON_DEFAULT_FP_FUSION", "1")  # Triton's default, of which it warns unless it is set
-        options = {"config_patches": OPTIONS}
-        compiled: Callable[..., Any]
-        compiled = standalone_compile(graph, copies, dynamic_shapes="from_example_inputs", options=options)
+        compiled = standalone_compile(graph, copies, OPTIONS)
         compiled(*copies)
         return compiled
 
@@ -186,7 +182,7 @@ class Replay:
         self._pending.setdefault(lane, []).append(inputs)
         stream.wait_stream(torch.cuda.current_stream(self._path.device))
         with stream:
-            torch._foreach_copy_(self._inputs[lane], inputs)
+            torch_internals.foreach_copy_(self._inputs[lane], inputs)
             graph.replay()
         return results
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_map_only
+
+from unlocked._utils.torch_internals import TorchDispatchMode, tree_map_only
 
 PRODUCTS = (torch.ops.aten.convolution_backward.default, torch.ops.aten.mm.default, torch.ops.aten.bmm.default)
 

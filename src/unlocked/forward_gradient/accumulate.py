@@ -9,7 +9,7 @@ from typing import Any
 from torch import Tensor
 from torch.autograd import Function
 
-from unlocked.forward_gradient.torch_internals import has_gradient_hooks, queue_callback
+from unlocked._utils.torch_internals import has_gradient_hooks, queue_callback
 
 
 def attach_gradients(loss: Tensor, gradients: Mapping[Tensor, Tensor | None]) -> Tensor:

@@ -9,7 +9,7 @@ from torch import nn
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.module import ForwardGradient
 from unlocked.forward_gradient.parts import list_origins
-from unlocked.forward_gradient.torch_internals import tree_leaves
+from unlocked._utils.torch_internals import tree_leaves
 
 
 @dataclass

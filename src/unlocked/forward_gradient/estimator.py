@@ -38,7 +38,7 @@ from unlocked.forward_gradient.projection import EPSILON, coefficient
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.spaces import Vector
-from unlocked.forward_gradient.torch_internals import tree_map_only
+from unlocked._utils.torch_internals import tree_map_only
 from unlocked.registry import check_shape, is_users
 
 

@@ -8,7 +8,7 @@ from torch import Tensor, nn
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.method import Method
-from unlocked.forward_gradient.torch_internals import tree_map
+from unlocked._utils.torch_internals import tree_map
 
 
 def compute_difference(function: Callable[[Any], Tensor], at: Any, step: Tensor | float, along: Any) -> Tensor:

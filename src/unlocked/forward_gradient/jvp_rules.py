@@ -28,7 +28,7 @@ from torch.overrides import TorchFunctionMode
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import recurrent
-from unlocked.forward_gradient.torch_internals import (
+from unlocked._utils.torch_internals import (
     list_hooks,
     set_forward_grad_enabled,
     set_grad_enabled,

@@ -12,7 +12,7 @@ from torch import Tensor, nn
 from torch.nn.modules.lazy import LazyModuleMixin
 
 from unlocked.forward_gradient.parts import ModelPart
-from unlocked.forward_gradient.torch_internals import get_slots, get_version
+from unlocked._utils.torch_internals import get_slots, get_version
 
 type Holder = dict[str, Any]  # the attributes of a layer, or its buffers
 type Slot = tuple[Holder, str]

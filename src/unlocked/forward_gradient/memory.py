@@ -7,7 +7,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from unlocked.forward_gradient.torch_internals import TorchDispatchMode, tree_leaves
+from unlocked._utils.torch_internals import TorchDispatchMode, tree_leaves
 
 
 class _StorageCounter(TorchDispatchMode):

@@ -25,7 +25,7 @@ import torch.distributed as dist
 from torch import Tensor
 
 from unlocked.errors import MachineError
-from unlocked.forward_gradient.torch_internals import tree_map_only
+from unlocked._utils.torch_internals import tree_map_only
 
 _TAG = 0x5747  # keeps these messages apart from the script's own
 _MESSAGES_PER_BATCH = 2  # the batch itself, and the activations

@@ -25,7 +25,7 @@ from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, fill_absent, get_trainable, is_hugging_face, run_module, uncompiled
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
-from unlocked.forward_gradient.torch_internals import get_version, without_hooks
+from unlocked._utils.torch_internals import get_version, without_hooks
 
 UNTRAINED_STEPS = 3  # of the blocks, after which auxiliary nets that are to learn must have changed
 

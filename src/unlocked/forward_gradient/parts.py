@@ -7,7 +7,7 @@ from typing import Any, Self
 from torch import Tensor, nn
 
 from unlocked.errors import SettingError
-from unlocked.forward_gradient.torch_internals import get_slots
+from unlocked._utils.torch_internals import get_slots
 
 
 @dataclass

@@ -14,7 +14,7 @@ from torch import Tensor, nn
 from unlocked._utils.signatures import read_signature
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.parts import ModelPart
-from unlocked.forward_gradient.torch_internals import tree_leaves
+from unlocked._utils.torch_internals import tree_leaves
 from unlocked.vision.predsim import Predsim
 
 Side = dict[str, Any]

@@ -29,7 +29,7 @@ from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.side_inputs import Side
 from unlocked.forward_gradient.spaces import Perturbation
-from unlocked.forward_gradient.torch_internals import get_slots, tree_map_only
+from unlocked._utils.torch_internals import get_slots, tree_map_only
 from unlocked.settings import plain
 
 _BY_BLOCK = ("blocks", "auxiliaries", "guess_auxiliaries")  # the parts of a state dict that are numbered by block

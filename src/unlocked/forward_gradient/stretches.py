@@ -9,7 +9,7 @@ from torch import Tensor, fx, nn
 
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.recording import Recording, changes_in_place
-from unlocked.forward_gradient.torch_internals import get_slots, tree_map_only
+from unlocked._utils.torch_internals import get_slots, tree_map_only
 
 # Operations that read only shape and type of their first argument, or of the others.
 READS_SHAPE_OF_FIRST = {

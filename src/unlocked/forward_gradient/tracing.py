@@ -22,7 +22,7 @@ from unlocked.forward_gradient import recording, stretches
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
 from unlocked.forward_gradient.recording import Answers, Recording
 from unlocked.forward_gradient.stretches import Path
-from unlocked.forward_gradient.torch_internals import get_slots
+from unlocked._utils.torch_internals import get_slots
 
 REMEDY = "write its blocks as an nn.Sequential"
 
