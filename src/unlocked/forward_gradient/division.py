@@ -6,10 +6,10 @@ from itertools import combinations, pairwise
 
 from torch import nn
 
+from unlocked._utils.torch_internals import tree_leaves
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.module import ForwardGradient
 from unlocked.forward_gradient.parts import list_origins
-from unlocked._utils.torch_internals import tree_leaves
 
 
 @dataclass

@@ -27,6 +27,7 @@ from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
 from unlocked._utils.generators import GlobalGenerators
+from unlocked._utils.torch_internals import tree_map_only
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import forward_mode, guesses, measures, passes, spaces, span
 from unlocked.forward_gradient.checkpoints import never_reentrant
@@ -38,7 +39,6 @@ from unlocked.forward_gradient.projection import EPSILON, coefficient
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.spaces import Vector
-from unlocked._utils.torch_internals import tree_map_only
 from unlocked.registry import check_shape, is_users
 
 

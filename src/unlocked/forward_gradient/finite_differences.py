@@ -6,9 +6,9 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from unlocked._utils.torch_internals import tree_map
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.method import Method
-from unlocked._utils.torch_internals import tree_map
 
 
 def compute_difference(function: Callable[[Any], Tensor], at: Any, step: Tensor | float, along: Any) -> Tensor:

@@ -8,11 +8,11 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked._utils.generators import GlobalGenerators
+from unlocked._utils.torch_internals import get_slots, get_version
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import side_inputs
 from unlocked.forward_gradient.hugging_face import EarlyExit, Layers
 from unlocked.forward_gradient.passes import compute_block_inputs
-from unlocked._utils.torch_internals import get_slots, get_version
 from unlocked.vision import auxiliary
 from unlocked.vision.models import build_dense
 from unlocked.vision.predsim import Predsim, Spread, build_for_maps

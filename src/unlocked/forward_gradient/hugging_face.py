@@ -16,10 +16,10 @@ from torch import Tensor, nn
 from torch.nn.functional import linear
 
 from unlocked._utils.generators import GlobalGenerators
+from unlocked._utils.torch_internals import get_slots, intercepting, share_parameter_slots, tree_map_only
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
 from unlocked.forward_gradient.passes import find_leaves, frozen_statistics, get_trainable, pick_logits, uncompiled
-from unlocked._utils.torch_internals import get_slots, intercepting, share_parameter_slots, tree_map_only
 
 CHECKED: WeakSet[nn.Module] = WeakSet()  # parts that need only one tensor with a gradient from earlier ones
 

@@ -26,14 +26,14 @@ from torch.func import jvp
 from torch.nn import functional
 from torch.overrides import TorchFunctionMode
 
-from unlocked.errors import SettingError
-from unlocked.forward_gradient import recurrent
 from unlocked._utils.torch_internals import (
     list_hooks,
     set_forward_grad_enabled,
     set_grad_enabled,
     tree_map_only,
 )
+from unlocked.errors import SettingError
+from unlocked.forward_gradient import recurrent
 
 type Tangent = Tensor | None  # a tangent, or None if this input is constant
 

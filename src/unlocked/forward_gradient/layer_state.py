@@ -11,8 +11,8 @@ import torch
 from torch import Tensor, nn
 from torch.nn.modules.lazy import LazyModuleMixin
 
-from unlocked.forward_gradient.parts import ModelPart
 from unlocked._utils.torch_internals import get_slots, get_version
+from unlocked.forward_gradient.parts import ModelPart
 
 type Holder = dict[str, Any]  # the attributes of a layer, or its buffers
 type Slot = tuple[Holder, str]

@@ -24,8 +24,8 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 
-from unlocked.errors import MachineError
 from unlocked._utils.torch_internals import tree_map_only
+from unlocked.errors import MachineError
 
 _TAG = 0x5747  # keeps these messages apart from the script's own
 _MESSAGES_PER_BATCH = 2  # the batch itself, and the activations

@@ -14,6 +14,7 @@ from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
 from unlocked._utils.generators import GlobalGenerators
+from unlocked._utils.torch_internals import get_version, without_hooks
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, mezo, side_inputs, trainer
 from unlocked.forward_gradient.accumulate import attach_gradients
@@ -25,7 +26,6 @@ from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, fill_absent, get_trainable, is_hugging_face, run_module, uncompiled
 from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.side_inputs import Side
-from unlocked._utils.torch_internals import get_version, without_hooks
 
 UNTRAINED_STEPS = 3  # of the blocks, after which auxiliary nets that are to learn must have changed
 

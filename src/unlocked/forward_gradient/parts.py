@@ -6,8 +6,8 @@ from typing import Any, Self
 
 from torch import Tensor, nn
 
-from unlocked.errors import SettingError
 from unlocked._utils.torch_internals import get_slots
+from unlocked.errors import SettingError
 
 
 @dataclass

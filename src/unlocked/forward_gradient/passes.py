@@ -18,9 +18,9 @@ from torch.nn.functional import cross_entropy
 from torch.nn.parameter import is_lazy
 
 from unlocked._utils.precision import backward_context
+from unlocked._utils.torch_internals import BatchNorm, get_version
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.checkpoints import never_reentrant
-from unlocked._utils.torch_internals import BatchNorm, get_version
 from unlocked.vision.blocks import ResidualBlock
 from unlocked.vision.pooling import Pool2x2
 from unlocked.vision.predsim import Predsim

@@ -29,11 +29,11 @@ from torch.nn.utils.spectral_norm import SpectralNorm
 from torch.nn.utils.weight_norm import WeightNorm
 
 from unlocked._utils.generators import GlobalGenerators
+from unlocked._utils.torch_internals import list_hooks
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import layer_state, projection
 from unlocked.forward_gradient.jvp_rules import compute_jvp
 from unlocked.forward_gradient.passes import NO_SAMPLE_GRADIENTS, LayerCall
-from unlocked._utils.torch_internals import list_hooks
 
 CHUNK_BYTES = {"cpu": 2**23, "cuda": 2**28}  # of contributions formed at once: fits a CPU cache, or keeps a GPU busy
 KEPT_CHUNKS = (

@@ -12,9 +12,9 @@ from typing import Any
 from torch import Tensor, nn
 
 from unlocked._utils.signatures import read_signature
+from unlocked._utils.torch_internals import tree_leaves
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.parts import ModelPart
-from unlocked._utils.torch_internals import tree_leaves
 from unlocked.vision.predsim import Predsim
 
 Side = dict[str, Any]

@@ -6,11 +6,11 @@ from itertools import pairwise
 
 from torch import nn
 
+from unlocked._utils.torch_internals import get_slots, list_hooks
 from unlocked.errors import SettingError, choose
 from unlocked.forward_gradient import hugging_face, tracing
 from unlocked.forward_gradient.parts import Origin
 from unlocked.forward_gradient.passes import is_hugging_face
-from unlocked._utils.torch_internals import get_slots, list_hooks
 
 RESNET = ("conv1", "bn1", "relu", "maxpool", "layer1", "layer2", "layer3", "layer4", "avgpool", "fc")
 

@@ -9,6 +9,7 @@ import torch.distributed.nn.functional  # before there is a group, which it woul
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
 
+from unlocked._utils.torch_internals import get_slots, tree_map_only
 from unlocked.errors import SettingError, format_with_type
 from unlocked.forward_gradient import division, side_inputs
 from unlocked.forward_gradient.guesses import Draw
@@ -29,7 +30,6 @@ from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.side_inputs import Side
 from unlocked.forward_gradient.spaces import Perturbation
-from unlocked._utils.torch_internals import get_slots, tree_map_only
 from unlocked.settings import plain
 
 _BY_BLOCK = ("blocks", "auxiliaries", "guess_auxiliaries")  # the parts of a state dict that are numbered by block

@@ -7,9 +7,9 @@ from typing import Any
 
 from torch import Tensor, fx, nn
 
+from unlocked._utils.torch_internals import get_slots, tree_map_only
 from unlocked.errors import SettingError
 from unlocked.forward_gradient.recording import Recording, changes_in_place
-from unlocked._utils.torch_internals import get_slots, tree_map_only
 
 # Operations that read only shape and type of their first argument, or of the others.
 READS_SHAPE_OF_FIRST = {

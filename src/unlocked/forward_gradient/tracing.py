@@ -17,12 +17,12 @@ from torch import Tensor, fx, nn
 from torch.utils.checkpoint import checkpoint
 
 from unlocked._utils.signatures import read_signature
+from unlocked._utils.torch_internals import get_slots
 from unlocked.errors import SettingError, choose, format_with_type
 from unlocked.forward_gradient import recording, stretches
 from unlocked.forward_gradient.parts import ModelPart, SharedForward
 from unlocked.forward_gradient.recording import Answers, Recording
 from unlocked.forward_gradient.stretches import Path
-from unlocked._utils.torch_internals import get_slots
 
 REMEDY = "write its blocks as an nn.Sequential"
 
