@@ -12,6 +12,7 @@ import torch
 from torch import Tensor
 from torch.linalg import vector_norm
 
+from unlocked._utils.torch_internals import foreach_norm
 from unlocked.forward_gradient.projection import inner, upcast
 from unlocked.forward_gradient.spaces import Space, Vector
 
@@ -78,7 +79,7 @@ class Cosines:
         if per_sample:
             self._norms += [vector_norm(target.reshape(len(target), -1), dim=1) for [target] in groups]
         elif groups:
-            norms = iter(torch.foreach.norm([target for group in groups for target in group]))
+            norms = iter(foreach_norm([target for group in groups for target in group]))
             for group in groups:
                 group_norms = [next(norms) for _ in group]
                 self._norms.append(vector_norm(torch.stack(group_norms)) if len(group_norms) > 1 else group_norms[0])
