@@ -85,6 +85,15 @@ def test_unfinished_runs_are_shown_and_count_nowhere(sources, runs, is_shipped):
     assert [*sources.gather([*sources.plan.runs])[0].runs.index] == [runs[0].id]  # what verdicts read
 
 
+@pytest.mark.parametrize(("name", "method"), [("figure_3", "allreduce"), ("figure_5", "acid")])
+def test_a_figure_is_drawn_from_a_run_that_paused_before_its_first_evaluation(results, tmp_path, name, method):
+    """One of the panels has nothing that a logarithmic axis could show."""
+    plan = Plan("quick", SMALL, {"wandb": "disabled"}, [f"acid_{name}"])
+    (item,) = plan.items.values()
+    train(next(run for run in plan.runs.values() if run["method"] == method), results, until=0.5)
+    assert len(build.build(item, plan, results, tmp_path)) == len(item.suffixes)
+
+
 def test_unfinished_runs_come_first_and_cost_what_is_left(sources, runs):
     settings = {"set": SMALL, "results": str(sources.results)}
     seconds = choose_work(read_setup(settings | {"hours": 1})).runs

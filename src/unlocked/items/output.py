@@ -87,7 +87,6 @@ def _write_pictures(item: Figure, stem: Path, context: Context) -> dict[str, Any
 
     The files' metadata contain scale, data, seeds and commit.
     """
-    style.label_log_axes(item.canvas)
     box = lay_out(item.canvas)
     for kind, (place, dates) in METADATA.items():
         metadata = {"Title": context.title, place: context.footer, **dates}
@@ -98,10 +97,13 @@ def _write_pictures(item: Figure, stem: Path, context: Context) -> dict[str, Any
 
 
 def lay_out(canvas: Canvas) -> Bbox:
-    """Fix the places of a figure's parts, and return the box around them in inches.
+    """Fix the ticks and places of a figure's parts, and return the box around them in inches.
 
     Otherwise matplotlib would compute both again for every format, which takes longer than drawing.
     """
+    for ax in canvas.axes:
+        style.label_log_axis(ax.xaxis)
+        style.label_log_axis(ax.yaxis)
     canvas.set_dpi(DOTS)
     canvas.draw_without_rendering()
     canvas.set_layout_engine(None)

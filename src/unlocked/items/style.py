@@ -121,10 +121,14 @@ MOST_BETWEEN = 20  # maximum number of ticks without a label on an axis
 
 
 def label_log_axis(axis: Axis) -> None:
-    """Label a logarithmic axis with plain numbers (0.2, 0.5, 1, ...) if it spans no more than two decades."""
+    """Label a logarithmic axis with plain numbers (0.2, 0.5, 1, ...) if it spans no more than two decades.
+
+    An axis with nothing to show becomes linear, because matplotlib could not draw it.
+    """
     low, high = sorted(axis.get_view_interval())
-    fixed = isinstance(axis.get_major_locator(), FixedLocator)
-    if axis.get_scale() != "log" or low <= 0 or high / low > 100 or fixed:
+    if axis.get_scale() == "log" and low <= 0:
+        axis.axes.set(**{f"{axis.axis_name}scale": "linear"})
+    if axis.get_scale() != "log" or high / low > 100 or isinstance(axis.get_major_locator(), FixedLocator):
         return
 
     def seen(digits: Sequence[float]) -> int:
@@ -148,13 +152,6 @@ def show_percent(*axes: Axes) -> None:
     """Show fractions on the y axes as percentages."""
     for ax in axes:
         ax.yaxis.set_major_formatter(PercentFormatter(1.0, symbol=""))
-
-
-def label_log_axes(figure: Figure) -> None:
-    """Apply `label_log_axis` to all axes of a figure."""
-    for ax in figure.axes:
-        label_log_axis(ax.xaxis)
-        label_log_axis(ax.yaxis)
 
 
 def draw_curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:

@@ -80,7 +80,6 @@ def draw_curves(results: Results) -> output.Figure:
             ax.set_xscale("log", nonpositive="mask")
         if metric in study.file.target:
             ax.axhline(study.file.target[metric], color="0.6", linewidth=0.5, zorder=0)
-    style.label_log_axes(figure)
     return output.Figure(figure, pd.concat(drawn))
 
 
@@ -118,5 +117,4 @@ def draw_tuning(results: Results) -> output.Figure:
     if file.tuned_measure.endswith(TO_TARGET) and numbers["tuned_measure"].min() > 0:
         for ax in axes.values():
             ax.set_yscale("log")
-        style.label_log_axes(figure)
     return output.Figure(figure, numbers.rename(columns={"tuned_measure": f"validation {file.tuned_measure}"}))
