@@ -73,8 +73,17 @@ def test_a_packed_run_is_shown_for_a_stale_record_until_that_is_trained_again(so
 
 def test_the_table_is_not_read_for_a_packed_run(sources, name):
     shutil.rmtree(sources.results)
-    sources.catalogue.table.write_text(sources.catalogue.table.read_text().replace(",0.5,", ",no number,"))
+    sources.catalogue.table.write_text("what a spreadsheet\nhas made of it")
     assert replace(sources).rows[name]["test_accuracy"] == 0.5
+
+
+def test_a_deleted_table_is_made_again_from_the_pack(sources, plan, name):
+    shutil.rmtree(sources.results)
+    sources.catalogue.table.unlink()
+    other = plan.item(TABLE).runs[0]
+    fake_record(plan.runs[other], sources.results, ["test_accuracy"])
+    table = runs_table.write(replace(sources), sources.catalogue.table)
+    assert {*runs_table.read_runs(table).index} == {name, other}
 
 
 def test_a_later_pack_replaces_an_earlier_one(sources, name):
@@ -96,7 +105,11 @@ def test_a_row_without_a_pack_fills_tables_and_is_trained_again_for_curves(sourc
     sources.catalogue.packs[0].unlink()
     other = plan.item(TABLE).runs[0]
     fake_record(plan.runs[other], sources.results, ["test_accuracy"])
-    runs_table.write(replace(sources), sources.catalogue.table)  # the table now has a pack, without that run
+    stored = sources.catalogue.table.read_bytes()
+    for _ in range(2):
+        runs_table.write(replace(sources), sources.catalogue.table)  # the table now has a pack, without that run
+    (kept,) = sources.catalogue.table.parent.glob("runs-*")
+    assert kept.read_bytes() == stored
     sources = replace(sources)
     assert [row["ours"] for row in cells.list_cells(sources, TABLE) if row["runs"]] == [50, 50]
     assert [*sources.mirrored] == [other]

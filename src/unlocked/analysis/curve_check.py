@@ -8,18 +8,21 @@ from typing import Any
 
 import pandas as pd
 
-from unlocked._utils import csv_reader
+from unlocked.items.cell import TableCell
 from unlocked.papers.forward_gradient import curve_distances, published_curves
 from unlocked.papers.forward_gradient.curve_distances import AGREES, DIFFERS, NOT_JUDGED, TOLERANCE
 from unlocked.papers.forward_gradient.plotted import FIGURES, has_papers_size
 from unlocked.papers.run import Run
 from unlocked.planning import shipped_files
+from unlocked.planning.config import CONFIGS, read_yaml
+from unlocked.planning.differences import list_differences
+from unlocked.planning.schema import expand_grid
 from unlocked.settings import flatten
 from unlocked.store import archive
 from unlocked.store.checkpoints import COMPARISON_PHRASE
 from unlocked.store.record import Record, to_frames
-from unlocked.vision.networks import NETWORKS
 
+PAPER = "forward_gradient"
 POOLED = "resnet18_8"  # seeds of the other net were added because of a miss, and must not widen the tolerance
 
 
@@ -32,15 +35,18 @@ def is_published(run: Run, items: Iterable[str]) -> bool:
 
 @functools.cache
 def load_shipped() -> list[Record]:
-    """Return the shipped runs whose curves the paper plots."""
-    table = shipped_files.PARTIAL / "paper" / shipped_files.TABLE
-    if not table.is_file():
-        return []
-    readers = {row["run"]: row["items"].split() for _, row in csv_reader.read_rows(table, "table of runs", ["run"])}
-    records = (record for pack in shipped_files.list_packs(table) for record in archive.read_as_trained(pack, Path()))
-    packed = {record.run_id: record for record in records}
-    plotted = [packed[name] for name, items in readers.items() if is_published(packed[name].run, items)]
-    return sorted(plotted, key=lambda record: NETWORKS[record.run["model.name"]].blocks)
+    """Return the shipped runs of the experiments whose curves the paper plots. No sheet has a say in that."""
+    entries = read_yaml(CONFIGS / PAPER / "items.yaml")
+    grids = (grid for name in FIGURES for grid in entries[name.removeprefix(f"{PAPER}_")]["experiments"])
+    curves = [TableCell("", point, "accuracy", "") for grid in grids for point in expand_grid(grid)]
+
+    def is_plotted(record: Record) -> bool:
+        settings = flatten(record.run.identity())
+        return record.run.paper == PAPER and any(not list_differences(PAPER, curve, settings) for curve in curves)
+
+    packs = shipped_files.list_packs(shipped_files.PARTIAL / "paper" / shipped_files.TABLE)
+    latest = {record.run_id: record for pack in packs for record in archive.read_as_trained(pack, Path())}
+    return list(filter(is_plotted, latest.values()))
 
 
 def list_first_epochs() -> list[Record]:

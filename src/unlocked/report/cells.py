@@ -145,8 +145,7 @@ def _format_item(sources: Sources, item: Item, rows: Sequence[Row]) -> str:
     table = settings.drop(columns=shared).join(pd.DataFrame(map(_format_values, rows)))
     runs = [sources.plan.possible_runs[name] for row in rows for name in row["seconds"]]
     theirs = item.config.paper_setting.strip()
-    copies = [run.id for run in runs if run.id in sources.altered]
-    setting = captions.compare_settings(theirs, item.pair_with_cells(runs), copies) if theirs else ""
+    setting = captions.compare_settings(theirs, item.pair_with_cells(runs), sources.image_copies) if theirs else ""
     common = " ".join(f"{name}={settings[name].iloc[0]}" for name in shared)
     lines = [f"{item.name} ({item.config.title})", setting or "Ours are computed without training.", common]
     lines.append(table.to_markdown(index=False, tablefmt="simple", disable_numparse=True))

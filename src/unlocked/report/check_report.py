@@ -13,10 +13,12 @@ from unlocked.papers.forward_gradient import curve_distances, published_curves
 from unlocked.papers.forward_gradient.items.first_steps import draw_first_steps, list_points
 from unlocked.papers.forward_gradient.items.names import name_method
 from unlocked.papers.forward_gradient.plotted import FIGURES
+from unlocked.planning.plan import Plan
 from unlocked.planning.selection import select_cells
 from unlocked.planning.words import parse_words
 from unlocked.report.sources import Sources
 from unlocked.store.record import Record, load_unfinished, to_frames
+from unlocked.vision.networks import NETWORKS
 
 _HEADER = ["quantity", "points", "up to step", "distance to the paper", "between our seeds", "verdict"]
 
@@ -39,10 +41,6 @@ def find_runs(sources: Sources, selection: str) -> dict[str, Record]:
     if not records:
         raise DataError(f"no selected run at the scale {plan.scale.name} has begun a published curve: {PROGRAM} check")
     return records
-
-
-def _measure_run(record: Record) -> pd.DataFrame:
-    return curve_distances.measure_distances(curve_check.pair_points(record.history, record.run))
 
 
 def _list_rows(distances: pd.DataFrame) -> list[list[str]]:
@@ -69,7 +67,7 @@ def print_check(sources: Sources, selection: str, picture: Path | None) -> bool:
     verdicts = []
     is_missed = False
     for title, record in runs.items():
-        distances = _measure_run(record)
+        distances = curve_distances.measure_distances(curve_check.pair_points(record.history, record.run))
         if len(distances):
             print(f"{title}\n{pd.DataFrame(_list_rows(distances), columns=_HEADER).to_string(index=False)}\n")
         is_missed |= record.diverged or curve_distances.judge_run(distances) == curve_distances.DIFFERS
@@ -82,13 +80,18 @@ def print_check(sources: Sources, selection: str, picture: Path | None) -> bool:
     return not is_missed
 
 
-def measure_shipped() -> pd.DataFrame:
+def measure_shipped(plan: Plan) -> pd.DataFrame:
     """Return the judged distances of the shipped runs from the published curves, a row for each run and quantity.
 
-    `curve` is the first of the published training's curves in `curves.csv`.
+    `curve` is the first of the published training's curves in `curves.csv`. Runs on one net are in the order of `plan`.
     """
+    places = {name: place for place, name in enumerate(plan.possible_runs)}
+
+    def rank(record: Record) -> tuple[int, int]:
+        return NETWORKS[record.run["model.name"]].blocks, places.get(record.run_id, len(places))
+
     tables = []
-    for record in curve_check.list_first_epochs():
+    for record in sorted(curve_check.list_first_epochs(), key=rank):
         points = curve_check.pair_points(record.history, record.run)
         about = {"method": name_method(record.row()), "seed": record.run.seed, "curve": points["curve"].min()}
         tables.append(curve_distances.measure_distances(points).assign(**about))

@@ -76,7 +76,7 @@ def _list_checksums(scales: dict[str, Sources]) -> str:
 def _render_changed(evidence: EvidenceTable) -> dict[Path, str]:
     """Return the new text of each file that is out of date."""
     scales = {sources.plan.scale.name: sources for sources in evidence.scales}
-    distances = measure_shipped().to_csv(index=False, float_format="%.5g", lineterminator="\n")
+    distances = measure_shipped(scales["paper"].plan).to_csv(index=False, float_format="%.5g", lineterminator="\n")
     texts = {
         SUMS: _list_checksums(scales),
         DISTANCES: distances,

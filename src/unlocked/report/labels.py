@@ -28,7 +28,7 @@ class Label:
 def label_runs(pairs: Sequence[tuple[TableCell, Run]], sources: Sources) -> Label:
     """Return the label of runs, each of which is given with a cell that it stands for."""
     runs = [*{run.id: run for _, run in pairs}.values()]
-    settings = {run.id: flatten(run.identity()) | {COPIES: _find_copies(run, sources)} for run in runs}
+    settings = {run.id: flatten(run.identity()) | {COPIES: sources.image_copies.get(run.id)} for run in runs}
     differences = [one for cell, run in pairs for one in list_differences(run.paper, cell, settings[run.id])]
     state = [*_describe_state(runs, sources)]
     if not differences:
@@ -45,21 +45,16 @@ def label_runs(pairs: Sequence[tuple[TableCell, Run]], sources: Sources) -> Labe
 
 def label_size(runs: Sequence[Run], sources: Sources) -> str:
     """Return data, net and length of runs that stand for no published experiment."""
-    if not (trained := [run for run in runs if run.network]):
+    if not runs:
         return "no training"
-    size = ", ".join(_describe_size(SIZE, trained, sources))
-    return "; ".join([size, *_describe_state(trained, sources)])
-
-
-def _find_copies(run: Run, sources: Sources) -> str:
-    return str(sources.rows[run.id]["data_copies"]) if run.id in sources.altered else ""
+    return "; ".join([", ".join(_describe_size(SIZE, runs, sources)), *_describe_state(runs, sources)])
 
 
 def _describe_size(named: Collection[str], runs: Sequence[Run], sources: Sources) -> Iterator[str]:
     """Yield the runs' copies of images, and their values of those settings of `SIZE` that are `named`."""
     if any(name.startswith("data.") for name in SIZE if name in named):
         yield describe_data(runs)
-    if copies := sorted({_find_copies(run, sources) for run in runs} - {""}):
+    if copies := sorted({sources.image_copies.get(run.id, "") for run in runs} - {""}):
         yield join_words(copies)
     if "model.name" in named:
         nets = (NETWORKS[run["model.name"]] for run in runs)
@@ -77,7 +72,7 @@ def _describe_state(runs: Sequence[Run], sources: Sources) -> Iterator[str]:
     for name in sorted({*filter(None, precisions)}):
         count = precisions.count(name)
         yield f"in {name}" if count == len(runs) else f"{plural(count, 'run')} in {name}"
-    catalogue = sources.catalogue
-    if begun := [(run, catalogue.look_up(run.id).gradients) for run in runs if run.id in catalogue.unfinished]:
+    entries = ((run, sources.catalogue.look_up(run.id)) for run in runs)
+    if begun := [(run, entry.gradients) for run, entry in entries if entry.state == "unfinished"]:
         furthest = max(begun, key=lambda one: one[1] / count_gradients(one[0]))
         yield f"{plural(len(begun), 'unfinished run')} up to {describe_progress(*furthest)}"

@@ -1,6 +1,6 @@
 """The table of runs: one row per run of a scale, with its main results and a digest of its history.
 
-The table is stored with the scale's figures, so that a run that is trained again can be compared with it. On a
+The table is made from the scale's packs, so that a run that is trained again can be compared with it. On a
 processor of the same generation and with the same versions, results should be bit-identical. Elsewhere rounding differs
 and training amplifies the differences, so the run is compared with the spread over the table's seeds.
 """
@@ -11,24 +11,25 @@ import io
 import math
 import zipfile
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import pandas as pd
 import scipy
 
 from unlocked._utils import csv_reader
-from unlocked._utils.atomic import write_atomically
 from unlocked._utils.console import say
 from unlocked._utils.units import human_bytes, plural
 from unlocked.analysis.inference import FEWEST, summarise
 from unlocked.errors import DataError, SettingError
+from unlocked.items.output import write_text
 from unlocked.papers.run import Run
 from unlocked.planning import migrations, shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.report.sources import Sources
 from unlocked.store import archive, integrity, travel
+from unlocked.store.catalogue import keep_unpacked_rows
 from unlocked.store.checkpoints import rank_progress
 from unlocked.store.folders import list_folders
 from unlocked.store.migrations import FINAL_VALUES, UnsupportedRun, upgrade_table
@@ -110,17 +111,17 @@ def hash_without_seed(run: Run) -> str:
     return dataclasses.replace(run, seed=0).hash[:8]
 
 
-def _sort_rows(rows: pd.DataFrame, plan: Plan) -> pd.DataFrame:
-    places = {name: place for place, name in enumerate(plan.runs)}
-    return rows.sort_values("run", key=lambda names: names.map(places), kind="stable", ignore_index=True)
-
-
 def _name_files(path: Path) -> tuple[Path, Path]:
     """Return the table and the zip file that belong together, given the name of either."""
     if path.suffix.lower() == ".zip" or zipfile.is_zipfile(path):
         return path.with_suffix(".csv"), path
     is_table = path.suffix.lower() in (".csv", ".tsv", ".txt")
     return path, path.with_suffix(".zip") if is_table else Path(f"{path}.zip")
+
+
+def _sort_records(records: Mapping[str, Record], plan: Plan) -> list[Record]:
+    """Return the plan's runs in its order, then the others."""
+    return [records[name] for name in dict.fromkeys([*plan.runs, *records]) if name in records]
 
 
 def _tabulate(records: list[Record], plan: Plan) -> pd.DataFrame:
@@ -164,11 +165,8 @@ def write(sources: Sources, path: Path, small: bool = False, all_scales: bool = 
     return table_path
 
 
-def _save_table(rows: pd.DataFrame, earlier: pd.DataFrame | None, plan: Plan, path: Path) -> None:
-    """Write a table of these rows, keeping the `earlier` rows of other runs."""
-    if earlier is not None and len(earlier := earlier[~earlier.index.isin(rows["run"])]):
-        rows = pd.concat([earlier.reset_index(), rows])
-    write_atomically(path, lambda whole: _sort_rows(rows, plan).to_csv(whole, index=False, lineterminator="\n"))
+def _save_table(rows: pd.DataFrame, path: Path) -> None:
+    write_text(path, rows.to_csv(index=False, lineterminator="\n"))
 
 
 def _explain_no_runs(path: Path, results: Path, scale: str | None) -> DataError:
@@ -187,7 +185,10 @@ def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool, all_
     except DataError:
         raise DataError(f"{table} is no table of runs; it stays as it is, so give --out another name") from None
     records, problems = travel.pack_runs(folders, sources.plan.possible_runs, path, small)
-    _save_table(_tabulate(records, sources.plan), earlier, sources.plan, table)
+    rows = _tabulate(_sort_records({record.run_id: record for record in records}, sources.plan), sources.plan)
+    if earlier is not None and len(unpacked := earlier.drop(index=rows["run"], errors="ignore")):
+        rows = pd.concat([rows, unpacked.reset_index()])
+    _save_table(rows, table)
     begun = sum(bool(record.unfinished) for record in records)
     say(f"{path} ({human_bytes(path.stat().st_size)}) has {plural(len(records), 'run')}, {begun} of them unfinished")
     if others := len(list_folders(sources.results)) - len(folders):
@@ -197,12 +198,12 @@ def _pack_to_travel(sources: Sources, table: Path, path: Path, small: bool, all_
 
 
 def _extend_table(sources: Sources, path: Path) -> None:
-    """Add the local runs to the scale's table and pack. A stale local run does not replace a packed result."""
+    """Add the local runs to the scale's packs, and tabulate these. A stale local run replaces no packed result."""
     plan = sources.plan
     catalogue = sources.catalogue
-    tables = list(filter(Path.is_file, shipped_files.list_tables(sources.figures, plan.scale)))
+    has_table = any(map(Path.is_file, shipped_files.list_tables(sources.figures, plan.scale)))
     on_disk = load_latest(sources.results, plan.scale.name, plan.possible_runs)
-    if not on_disk and (tables or list_folders(sources.results)):
+    if not on_disk and (has_table or list_folders(sources.results)):
         raise _explain_no_runs(catalogue.table, sources.results, plan.scale.name)
     packs = shipped_files.list_packs(path)
     earlier_packs = dict.fromkeys([*catalogue.packs, *packs])
@@ -215,8 +216,8 @@ def _extend_table(sources: Sources, path: Path) -> None:
             here[name] = load(record.folder) if record.unfinished else record
         elif is_as_far and name not in catalogue.packed:
             here[name] = record
-    after = before | here
-    ordered = [after[name] for name in dict.fromkeys([*plan.runs, *after]) if name in after]
+    ordered = _sort_records(before | here, plan)
+    keep_unpacked_rows(path, before | here)
     if len(packs) <= (0 if shipped_files.is_shipped(sources.figures, plan.scale) else 1):
         archive.pack(ordered, path.with_suffix(".zip"))
     elif new := [
@@ -224,17 +225,7 @@ def _extend_table(sources: Sources, path: Path) -> None:
     ]:  # git would keep every version
         number = int(packs[-1].stem.partition("-")[2] or 1) + 1
         archive.pack(new, path.with_name(f"{path.stem}-{number:03}.zip"))
-    _save_table(_tabulate([*here.values()], plan), _read_earlier(tables, plan), plan, path)
-
-
-def _read_earlier(tables: list[Path], plan: Plan) -> pd.DataFrame | None:
-    """Return the last row of each run, a finished one if there is one, with the items that read it today."""
-    if not tables:
-        return None
-    rows = pd.concat(map(read_runs, tables))
-    rows = rows[(rows["status"] != UNFINISHED) | ~rows.index.isin(rows.index[rows["status"] != UNFINISHED])]
-    rows = rows[~rows.index.duplicated(keep="last")]
-    return rows if plan.overrides else rows.assign(items=[" ".join(plan.items_of(name)) for name in rows.index])
+    _save_table(_tabulate(ordered, plan), path)
 
 
 def restore(sources: Sources, path: Path = SHIPPED) -> str:
@@ -268,8 +259,8 @@ def restore(sources: Sources, path: Path = SHIPPED) -> str:
 def compare_results(sources: Sources, path: Path, all_scales: bool = False) -> str:
     """Compare all runs in the results with a table, see `compare`."""
     scale = None if all_scales else sources.plan.scale.name
-    records = [*load_latest(sources.results, scale, sources.plan.possible_runs).values()]
-    return compare(_sort_rows(_tabulate(records, sources.plan), sources.plan), path, records)
+    records = _sort_records(load_latest(sources.results, scale, sources.plan.possible_runs), sources.plan)
+    return compare(_tabulate(records, sources.plan), path, records)
 
 
 def compare(runs: pd.DataFrame, path: Path, records: Iterable[Record] = ()) -> str:
@@ -356,7 +347,7 @@ def compare_run(row: pd.Series, stored: pd.DataFrame, level: float) -> tuple[str
     shown = [key for key in FINAL_VALUES if pd.notna(row[key]) or pd.notna(before[key])]
     changes = ", ".join(f"{key} {before[key]:.6g} -> {row[key]:.6g}" for key in shown)
     is_alike = all(str(row[key]) == str(before[key]) for key in (*MACHINE, "data_sha256"))
-    is_alike = is_alike and row.get("device", "cpu") == before.get("device", "cpu") == "cpu"
+    is_alike = is_alike and row["device"] == before["device"] == "cpu"
     if pd.notna(row["generation"]) and is_alike:
         return "differs", f", though the machine and the versions are alike: {changes}"
     if row["status"] == before["status"] == "diverged":

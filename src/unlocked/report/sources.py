@@ -31,7 +31,7 @@ SHIPPED = "shipped with this version"
 EARLIER = "built here earlier"
 FIGURES = paths.FIGURES
 SUMS = FIGURES / "SHA256SUMS"  # checksums of the shipped tables, for `sha256sum -c`
-_LOOKED_UP = ["test_accuracy", "diverged", "wall_seconds", "data_checksum", "data_copies"]
+_LOOKED_UP = ["test_accuracy", "diverged", "wall_seconds", "data_checksum"]
 
 
 class Duration(NamedTuple):
@@ -164,9 +164,9 @@ class Sources:
         return self.frames.runs.filter(_LOOKED_UP).to_dict("index")
 
     @cached_property
-    def altered(self) -> set[str]:
-        """The finished runs whose images were not the original ones."""
-        return {name for name, row in self.rows.items() if isinstance(text := row.get("data_copies"), str) and text}
+    def image_copies(self) -> dict[str, str]:
+        """The finished runs whose images were not the original ones, each with how they differ."""
+        return dict(self.frames.column("data_copies").dropna().loc[lambda copies: copies != ""])
 
     def has_packed(self, names: Iterable[str]) -> bool:
         """Return whether any of the runs is finished but has no record here, so that only `again=true` trains it."""

@@ -7,7 +7,7 @@ import functools
 import json
 import os
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Container, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,6 +16,7 @@ from typing import Any, Literal, get_args
 lazy import pandas as pd
 
 from unlocked._utils import paths
+from unlocked._utils.atomic import write_atomically
 from unlocked.errors import SettingError
 from unlocked.papers.run import Run
 from unlocked.planning import shipped_files
@@ -36,6 +37,19 @@ _EDITED_CODE = re.compile(r"r\d+-")
 
 def find_folder(results: Path, run_id: str) -> Path | None:
     return next((folder for folder in list_folders(results) if folder.name == run_id), None)
+
+
+def list_unpacked_tables(table: Path) -> list[Path]:
+    """Return the only tables that are read for their runs: one without a pack, and what `keep_unpacked_rows` kept."""
+    kept = sorted(table.parent.glob(f"{table.stem}-unpacked-*.csv"))
+    return kept if shipped_files.list_packs(table) else [*kept, table]
+
+
+def keep_unpacked_rows(table: Path, packed: Container[str]) -> None:
+    """Copy a table that is to be written anew, if it has runs that are in no pack. Earlier releases wrote such."""
+    if any(migrations.summarise_unpacked_rows(table, packed)):
+        kept = table.with_stem(f"{table.stem}-unpacked-{integrity.hash_file(table)[:8]}")
+        write_atomically(kept, table.copy)
 
 
 def was_shipped(item: Item, scale: str, figures: Path = paths.FIGURES) -> bool:
@@ -85,9 +99,10 @@ class Catalogue:
         lines = {pack: read_lines(pack.absolute()) for pack in self.packs}
         in_packs = set[str]().union(*lines.values())
         rows = {
-            summary["run_id"]: (table, summary)
+            summary["run_id"]: (path, summary)
             for table in tables
-            for summary in migrations.summarise_unpacked_rows(table, in_packs)
+            for path in list_unpacked_tables(table)
+            for summary in migrations.summarise_unpacked_rows(path, in_packs)
         }
         recorded, begun = (
             {path.name for path in list_folders(results, plan.scale.name, [file])} for file in (RECORD, CHECKPOINT)
@@ -263,10 +278,6 @@ class Catalogue:
             device = read_yaml(self.folder(name) / "config.yaml")["runtime"]["device"].partition(":")[0]
             is_mixed = len({(leg["device"], leg["threads"]) for leg in origin.get("legs", ())}) > 1
             is_here = device != "cpu" or origin["hardware"]["processor"] == provenance.processor_name()
-            if (
-                is_here
-                and find_remark(summary).is_timed
-                and not is_mixed
-                and (summary["status"], device, origin["threads"]) == ("completed", run.runtime.kind, threads)
-            ):
+            is_alike = (summary["status"], device, origin["threads"]) == ("completed", run.runtime.kind, threads)
+            if is_here and is_alike and not is_mixed and find_remark(summary).is_timed:
                 yield run, summary["durations"]["wall_seconds"]
