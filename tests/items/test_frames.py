@@ -6,7 +6,7 @@ import pytest
 
 from unlocked.gossip.schedule import Schedule
 from unlocked.items import latex, measures, style
-from unlocked.items.context import Context, data_titles, describe_runs, note_learning_rate, note_of_copies
+from unlocked.items.context import Context, data_titles, note_learning_rate, note_of_copies
 from unlocked.items.frames import Frames
 from unlocked.items.table import Table, make_number_format, mean_deviation, tabulate
 from unlocked.optim import large_batch_factor
@@ -22,7 +22,7 @@ def frames(values: dict[str, list[float]], metric: str = "consensus_distance", i
         for run, own in values.items()
         for k, value in enumerate(own)
     ]
-    columns = {"study": ["training"] * len(values), "diverged": [False] * len(values)} | runs
+    columns = {"diverged": [False] * len(values)} | runs
     return Frames(pd.DataFrame(columns, index=list(values)), pd.DataFrame(rows, columns=COLUMNS))
 
 
@@ -103,24 +103,16 @@ def test_curves() -> None:
     assert SOME.curve("nothing", ["rate"]).empty
 
 
-def test_a_training_counts_whole_but_for_its_start_and_a_study_when_it_has_settled() -> None:
-    """A training's value is the mean over all evaluations after the start; a study's is that over its second half."""
-    values = [100.0, 8.0, 4.0, 2.0, 3.0]
-    both = frames({"training": values, "study": values}, study=["training", "quadratic"])
-    assert measures.consensus(both).tolist() == pytest.approx([17 / 4, 3])
-    still = Frames(both.runs, both.history.assign(step=0))  # pure averaging has no gradient steps, so time decides
-    for settled in (both, still):
-        assert measures.mean_of_second_half(settled, "consensus_distance").tolist() == pytest.approx([3, 3])
+def test_the_consensus_distance_is_the_mean_after_the_start() -> None:
+    run = frames({"a": [100.0, 8.0, 4.0, 2.0, 3.0]})
+    assert measures.consensus(run).item() == pytest.approx(17 / 4)
+    assert measures.mean_of_second_half(run, "consensus_distance").item() == pytest.approx(3)
 
 
 def test_every_index_has_the_same_weight() -> None:
     blocks = [frames({"a": [9.0, *last]}, "cosine", index) for index, last in enumerate([(1.0, 3.0), (2.0, 12.0)])]
     both = Frames(blocks[0].runs, pd.concat([block.history for block in blocks]))
     assert measures.mean_of_second_half(both, "cosine").item() == pytest.approx((2 + 7) / 2)
-
-
-def test_the_exponent_of_a_power_law_is_its_power() -> None:
-    assert measures.fit_exponent([16, 64, 256], [3 * n**1.7 for n in (16, 64, 256)]) == pytest.approx(1.7)
 
 
 @pytest.mark.parametrize(
@@ -192,21 +184,25 @@ def test_facts_and_footer() -> None:
     Some runs may be missing.
     """
     runs = SOME.assign(
-        **{"data.name": ["digits", "digits", None], "seed": [0, 1, 1], "commit": ["c0ffee00ff", None, "c0ffee00ff"]},
+        **{
+            "data.name": ["digits", "digits", "cifar10"],
+            "seed": [0, 1, 1],
+            "commit": ["c0ffee00ff", None, "c0ffee00ff"],
+        },
         dirty=[False, True, False],
         memory_mb=100.0,
         wall_seconds=20.0,
     )
-    start = "scale quick · no data set, scikit-learn digits · 2 seeds · 3 runs (1 diverged)"
+    start = "scale quick · CIFAR-10, scikit-learn digits · 2 seeds · 3 runs (1 diverged)"
     assert Context("acid_x", "t", "c", "quick", runs).footer == f"{start} · commit c0ffee00, unknown (modified)"
-    assert describe_runs(runs.runs, "quick", 5) == {
+    assert Context("", "", "", "quick", runs, planned=5).facts == {
         "Scale": "quick",
-        "Data": "no data set, scikit-learn digits",
+        "Data": "CIFAR-10, scikit-learn digits",
         "Seeds": "0, 1",
         "Runs": "3 of 5 recorded (1 diverged)",
         "Cost": "1 minute in all, at most 100 MB of memory",
     }
-    assert describe_runs(pd.DataFrame(), "quick", 2)["Runs"] == "0 of 2 recorded"
+    assert Context("", "", "", "quick", runs.select(seed=9), planned=2).facts["Runs"] == "0 of 2 recorded"
 
 
 def test_averagings_of_a_schedule_are_counted_per_gradient() -> None:

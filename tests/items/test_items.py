@@ -385,7 +385,8 @@ def test_local_losses_are_those_of_the_probes_where_there_are_any(built, of, num
     for target, guess, metric in (("global", "global", "probe_test_loss"), ("local", "local", "block_test_loss")):
         drawn = rows[(rows["target"] == target) & (rows["guess"] == guess)]
         assert drawn["block"].tolist() == list(range(blocks - 1))
-        wanted = frames.select(target=target, guess=guess).last(metric).iloc[0, : blocks - 1]
+        history = frames.select(target=target, guess=guess).history
+        wanted = history[history["metric"] == metric].groupby("index")["value"].last().iloc[: blocks - 1]
         np.testing.assert_allclose(drawn["mean"], wanted, rtol=1e-5)
 
 

@@ -1,5 +1,6 @@
 """Tests that figures and tables of a shipped scale can be drawn again without training."""
 
+import io
 from pathlib import Path
 
 import pandas as pd
@@ -9,7 +10,6 @@ from fakes import fake_sources
 from scales import read_plan
 from unlocked import revision
 from unlocked.errors import DataError
-from unlocked.items import output
 from unlocked.planning.plan import Plan
 from unlocked.report import build as builds
 from unlocked.report import runs_table
@@ -25,7 +25,7 @@ def test_from_histories_that_were_shipped(tmp_path: Path) -> None:
     runs_table.write(made, made.catalogue.table)
     item = made.plan.item("acid_figure_1")
     first = builds.build(item, made.plan, made.results, tmp_path / "first")
-    again = builds.write_item(item, Sources(made.plan, tmp_path / "no results", made.figures), tmp_path / "again")
+    again = builds.build(item, made.plan, tmp_path / "no results", made.figures)
     numbers = [path.read_bytes() for paths in (first, again) for path in paths if path.suffix == ".csv"]
     assert len(numbers) == 2
     assert numbers[0] == numbers[1]
@@ -52,13 +52,13 @@ def test_a_shipped_scale_is_drawn_without_training(scale, monkeypatch):
     assert choose_work(setup).runs.keys() == edited | choice.runs.keys()
 
 
-def test_shipped_histories_give_the_shipped_numbers(tmp_path, monkeypatch):
-    monkeypatch.setattr(output, "_write_pictures", lambda *_: {})  # rendering takes long and changes no number
+def test_shipped_histories_give_the_shipped_numbers(tmp_path):
     sources = Sources(read_plan("photographs"), tmp_path / "results", FIGURES)
     for item in (item for item in sources.plan.default_items.values() if item.runs):
-        (made,) = (path for path in builds.write_item(item, sources, tmp_path) if path.suffix == ".csv")
-        wanted = pd.read_csv(FIGURES / made.relative_to(tmp_path))
-        pd.testing.assert_frame_equal(pd.read_csv(made), wanted, rtol=1e-4, obj=item.name)
+        numbers = builds.draw_item(item, builds.gather_context(item, sources)).numbers
+        made = pd.read_csv(io.StringIO(numbers.to_csv(index=False, float_format="%.6g")))
+        wanted = pd.read_csv(item.stem(FIGURES, "photographs").with_suffix(".csv"))
+        pd.testing.assert_frame_equal(made, wanted, rtol=1e-4, obj=item.name)
 
 
 def test_what_was_not_shipped(tmp_path):

@@ -87,14 +87,14 @@ def read_printed(cell: TableCell) -> Values:
 
 def _read_accuracy(frames: Frames) -> pd.Series:
     """Return each run's test accuracy in percent. One that diverged has that of guessing."""
-    guessing = frames.column("data.name").map(lambda name: 100 / DATASETS[name].classes if name in DATASETS else 0)
+    guessing = frames.column("data.name").map(lambda name: 100 / DATASETS[name].classes)
     return (100 * frames.column("test_accuracy").astype(float)).mask(frames.column("diverged").astype(bool), guessing)
 
 
 MEASURES: dict[str, Callable[[Frames], pd.Series]] = {
     "accuracy": _read_accuracy,
     "train_loss": lambda frames: frames.column("train_loss").astype(float),
-    "consensus_distance": partial(measures.mean_over_training, metric="consensus_distance"),
+    "consensus_distance": measures.consensus,
     "probe_loss_growth": partial(measures.last_to_first_ratio, metric="probe_train_loss"),
     "cosine": partial(measures.mean_of_second_half, metric="cosine"),
     "cosine_rise": partial(measures.rise_in_second_half, metric="cosine"),

@@ -13,7 +13,7 @@ from unlocked.analysis import claims
 from unlocked.analysis.accuracy import NOT_JUDGED
 from unlocked.items import style
 from unlocked.items.context import Context
-from unlocked.items.output import Canvas, drawn_from
+from unlocked.items.output import Figure
 from unlocked.items.table import Table
 
 AXIS = {
@@ -32,23 +32,16 @@ LOOKS = {  # colour and marker of each verdict; either is enough to tell them ap
 }
 DASHED: dict[str, Any] = {"color": "0.35", "linestyle": (0, (2, 1.2)), "linewidth": 0.9}
 MUTED = "0.45"  # the papers' own values
-SYMBOLS = {"χ₁": r"$\chi_1$"}  # the font has no subscripts
 
 
-def judge_claims(context: Context) -> pd.DataFrame:
-    """Judge all claims; both the table and the figure are made from the result."""
-    return claims.tabulate_verdicts(context.claims, context.frames)
-
-
-@drawn_from(judge_claims)
-def verdicts(numbers: pd.DataFrame, _: Context) -> Table:
+def verdicts(context: Context) -> Table:
     """Return a table of all claims, each followed by its parts with effect, threshold and verdict at this scale."""
-    return claims.as_table(numbers)
+    return claims.as_table(claims.tabulate_verdicts(context.claims, context.frames))
 
 
-@drawn_from(judge_claims)
-def effects(numbers: pd.DataFrame, _: Context) -> Canvas:
+def effects(context: Context) -> Figure:
     """Plot each part that has an effect: mean, interval, threshold and claimed range; one panel per unit."""
+    numbers = claims.tabulate_verdicts(context.claims, context.frames)
     drawn = numbers.dropna(subset="effect")
     panels = {unit: drawn[drawn["unit"] == unit] for unit in AXIS if unit in set(drawn["unit"])}
     height = 0.15 * len(drawn) + 0.36 * len(panels)
@@ -64,7 +57,7 @@ def effects(numbers: pd.DataFrame, _: Context) -> Canvas:
     }
     handles |= {"threshold": Line2D([], [], **DASHED), "where the claim lies": Patch(color="0.93")}
     style.legend_below(figure, list(handles.values()), list(handles), 4)
-    return figure
+    return Figure(figure, numbers)
 
 
 def draw_panel(ax: Axes, rows: pd.DataFrame, unit: str) -> None:
@@ -75,12 +68,10 @@ def draw_panel(ax: Axes, rows: pd.DataFrame, unit: str) -> None:
         ax.xaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
         ax.xaxis.set_major_formatter("{x:g}")
         ax.minorticks_off()
-    labels = "\n".join(rows["id"] + " " + rows["statistic"])
-    for symbol, mathematics in SYMBOLS.items():
-        labels = labels.replace(symbol, mathematics)
+    labels = rows["id"] + " " + rows["statistic"].str.replace("χ₁", r"$\chi_1$")  # the font has no subscripts
     ax.set(xlim=span, ylim=(len(rows) - 0.4, -0.6))
     ax.set_xlabel(AXIS[unit], fontsize=7, labelpad=1)
-    ax.set_yticks(range(len(rows)), labels.splitlines())
+    ax.set_yticks(range(len(rows)), labels)
     ax.tick_params(axis="y", length=0, pad=6)  # leaves room for an arrow
     ax.tick_params(labelsize=6)
     ax.grid(False, axis="y")

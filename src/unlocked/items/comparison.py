@@ -71,8 +71,8 @@ def format_ours(cell: Row, spec: str = ".1f") -> str:
 
 
 def format_published(cell: Row) -> str:
-    """Return the paper's value in a row of `compare_cells` as the paper prints it."""
-    return " ± ".join(filter(None, (cell["published"], cell["published_deviation"])))
+    """Return the paper's value in a row of `compare_cells` as the paper prints it; a dash if it has none."""
+    return " ± ".join(filter(None, (cell["published"], cell["published_deviation"]))) or NONE
 
 
 def tabulate_cells(

@@ -66,44 +66,25 @@ class Context:
     @property
     def facts(self) -> dict[str, str]:
         """Scale, data, seeds, number of runs and their cost, as texts for reports."""
-        return describe_runs(self.frames.runs, self.scale, self.planned)
-
-
-def describe_runs(runs: pd.DataFrame, scale: str, planned: int, origin: str = "") -> dict[str, str]:
-    """Return scale, data, seeds, number of runs and their cost as texts.
-
-    `runs` are those that exist, `planned` is the number that there should be. `origin` says where runs without a record
-    come from.
-    """
-    if not planned:
-        return {"Scale": scale, "Runs": "none: computed without training"}
-    facts = {"Scale": scale, "Data": NONE, "Seeds": NONE, "Runs": format_run_count(runs, planned, origin)}
-    if len(runs):
-        memory = human_bytes(runs["memory_mb"].max() * 2**20)
-        facts |= {"Data": data_titles(runs), "Seeds": ", ".join(map(str, sorted(runs["seed"].unique())))}
-        seconds = runs["wall_seconds"].sum(skipna=False)  # unknown for some records
-        facts["Cost"] = f"{human_time(seconds)} in all, at most {memory} of memory" if seconds > 0 else NONE
-    return facts
-
-
-def format_run_count(runs: pd.DataFrame, planned: int, origin: str = "") -> str:
-    """Return the number of runs as text, e.g. `30`, `20 of 30 recorded` or `30 (2 diverged)`.
-
-    `origin` says where the runs come from if they have no records here.
-    """
-    if origin:
-        return f"{len(runs)}{format_incomplete(runs)}, {origin}"
-    return (str(planned) if len(runs) == planned else f"{len(runs)} of {planned} recorded") + format_incomplete(runs)
+        if not self.planned:
+            return {"Scale": self.scale, "Runs": "none: computed without training"}
+        runs = self.frames.runs
+        count = str(self.planned) if len(runs) == self.planned else f"{len(runs)} of {self.planned} recorded"
+        facts = {"Scale": self.scale, "Data": NONE, "Seeds": NONE, "Runs": count + format_incomplete(runs)}
+        if len(runs):
+            memory = human_bytes(runs["memory_mb"].max() * 2**20)
+            facts |= {"Data": data_titles(runs), "Seeds": ", ".join(map(str, sorted(runs["seed"].unique())))}
+            seconds = runs["wall_seconds"].sum(skipna=False)  # unknown for some records
+            facts["Cost"] = f"{human_time(seconds)} in all, at most {memory} of memory" if seconds > 0 else NONE
+        return facts
 
 
 def data_titles(runs: pd.DataFrame) -> str:
     """Return the titles of the runs' data sets, as in captions. Copies that differ from the original are described."""
-    data = runs.reindex(columns=["data.name", "data_copies"]).astype(object)
-    pairs = data.where(data.notna(), "").drop_duplicates().itertuples(index=False, name=None)
-    titles = sorted((DATASETS[name].title if name in DATASETS else "no data set", copies) for name, copies in pairs)
-    return ("; " if any(copies for _, copies in titles) else ", ").join(
-        ", ".join(filter(None, words)) for words in titles
-    )
+    pairs = runs.reindex(columns=["data.name", "data_copies"]).astype(object).fillna("").drop_duplicates()
+    titles = sorted((DATASETS[name].title, copies) for name, copies in pairs.itertuples(index=False))
+    separator = "; " if any(copies for _, copies in titles) else ", "
+    return separator.join(", ".join(filter(None, words)) for words in titles)
 
 
 def note_learning_rate(runs: pd.DataFrame) -> str:

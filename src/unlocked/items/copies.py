@@ -17,13 +17,11 @@ def name_copies(runs: pd.DataFrame) -> pd.Series:
     """Return the name of each run's copy, for the runs whose data set occurs in several copies."""
     if "data_checksum" not in runs or runs["data_checksum"].nunique() < 2:
         return pd.Series(dtype=object)
-    readings = runs.reindex(columns=[*_READING, "data_checksum"]).dropna(subset="data.name").astype(object)
-    readings = readings.where(readings.notna(), "")
+    readings = runs.reindex(columns=[*_READING, "data_checksum"]).astype(object).fillna("")
     is_ambiguous = readings.groupby(_READING, sort=False)["data_checksum"].transform("nunique") > 1
     rows = zip(readings["data.name"], readings["data_copies"], readings["data_checksum"], is_ambiguous, strict=True)
     names = [
-        f"{DATASETS[name].title if name in DATASETS else name}, {copies or 'original'}"
-        + (f" {digest[:8]}" if ambiguous else "")
+        f"{DATASETS[name].title}, {copies or 'original'}" + (f" {digest[:8]}" if ambiguous else "")
         for name, copies, digest, ambiguous in rows
     ]
     labels = pd.Series(names, readings.index, dtype=object)

@@ -1,6 +1,5 @@
 """Finished runs as two tidy pandas tables, which figures, tables and claims select from, group and average."""
 
-import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -61,7 +60,7 @@ class Frames:
 
     def assign(self, **columns: Any) -> Frames:
         """Return a copy with more columns of the runs: series with one entry per run, or single values."""
-        return dataclasses.replace(self, runs=self.runs.assign(**columns))
+        return Frames(self.runs.assign(**columns), self.history)
 
     def labelled(self, cases: Mapping[str, Mapping[str, Any]]) -> Frames:
         """Return the runs of each case, one case after the other, with the name of the case in a new column `row`.
@@ -114,7 +113,7 @@ class Frames:
         value = {x: (x, "mean"), "mean": ("value", "mean"), "low": ("value", "min"), "high": ("value", "max")}
         return groups.agg(**value, runs=("value", "count")).reset_index()
 
-    def curves(self, metrics: Sequence[str], by: Sequence[str], x: str = "epoch") -> pd.DataFrame:
+    def curves(self, metrics: Sequence[str], by: Sequence[str]) -> pd.DataFrame:
         """Return the curves of several metrics, without their values at the start and without diverged runs.
 
         The column `diverged` has the number of diverged runs in a group. A group in which all diverged has one row
@@ -122,11 +121,5 @@ class Frames:
         """
         frames = self.assign(**{name: self.column(name) for name in by})  # all-reduce, for example, has no rate
         lost = frames.runs.groupby(list(by), dropna=False, sort=False)["diverged"].sum().reset_index()
-        drawn = pd.concat([frames.completed.curve(metric, by, x) for metric in metrics])
+        drawn = pd.concat([frames.completed.curve(metric, by) for metric in metrics])
         return drawn[drawn["step"] > 0].merge(lost, how="right", on=list(by))
-
-    def last(self, metric: str) -> pd.DataFrame:
-        """Return the last value of a metric, with one row per run and one column per index (worker or block)."""
-        rows = self.history[self.history["metric"] == metric].sort_values("step", kind="stable")
-        last = rows.groupby(["run", "index"])["value"].last().unstack("index")
-        return last.reindex(self.runs.index).dropna(how="all")

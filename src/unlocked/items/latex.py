@@ -36,20 +36,13 @@ SYMBOLS = {
     "…": r"\ldots{}",
     "<": "$<$",
     ">": "$>$",
-    "χ": r"$\chi$",
     "ε": r"$\varepsilon$",
-    "μ": r"$\mu$",
-    "σ": r"$\sigma$",
-    "ζ": r"$\zeta$",
     "∇": r"$\nabla$",
     "x̃": r"$\tilde{x}$",
     "½": r"$\frac{1}{2}$",
     "¼": r"$\frac{1}{4}$",
     "µ": r"$\mu$",
-    "λ": r"$\lambda$",
-    "η": r"$\eta$",
     "α̃": r"$\tilde{\alpha}$",
-    "α": r"$\alpha$",
     "ᵀ": r"$^{\top}$",
     "‖": r"$\|$",
     "→": r"$\to$",
@@ -60,8 +53,6 @@ SYMBOLS = {
     "{": r"\{",
     "}": r"\}",
     "$": r"\$",
-    "ξ": r"$\xi$",
-    "θ": r"$\theta$",
     "|": "$|$",
     "√(χ₁χ₂)": r"$\sqrt{\chi_1\chi_2}$",
     "√χ₁": r"$\sqrt{\chi_1}$",
@@ -125,7 +116,7 @@ def _spell_symbol(symbol: str) -> str:
     """Return LaTeX for a symbol. One that pdflatex cannot set without further packages becomes its code point."""
     if symbol in SYMBOLS:
         return SYMBOLS[symbol]
-    if symbol in "βγδικνπρτυφψωΓΔΘΛΞΠΣΦΨΩ":
+    if symbol in "αβγδζηθικλμνξπρστυφχψωΓΔΘΛΞΠΣΦΨΩ":
         name = unicodedata.name(symbol).split()[-1].lower().replace("lamda", "lambda")
         return f"$\\{name if symbol.islower() else name.capitalize()}$"
     if symbol in "₀₁₂₃₄₅₆₇₈₉":

@@ -3,10 +3,9 @@
 Besides the pictures or texts, there is a CSV file with their numbers and a JSON file with all that reports show.
 """
 
-import functools
 import json
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -40,29 +39,6 @@ class Figure:
 
     canvas: Canvas
     numbers: pd.DataFrame
-
-
-Measure = Callable[[Context], pd.DataFrame]
-Draw = Callable[[pd.DataFrame, Context], Canvas | Table]
-
-
-def drawn_from(measure: Measure) -> Callable[[Draw], Callable[[Context], Figure | Table]]:
-    """Split the function of a figure or table into two steps.
-
-    First, `measure` computes the numbers from the runs. Then the decorated function draws the figure, or makes the
-    table, from these numbers alone. They are what its CSV file holds.
-    """
-
-    def of_two_steps(draw: Draw) -> Callable[[Context], Figure | Table]:
-        @functools.wraps(draw)
-        def build(context: Context) -> Figure | Table:
-            numbers = measure(context)
-            drawn = draw(numbers, context)
-            return replace(drawn, numbers=numbers) if isinstance(drawn, Table) else Figure(drawn, numbers)
-
-        return build
-
-    return of_two_steps
 
 
 def save(item: Figure | Table, stem: Path, context: Context) -> list[Path]:

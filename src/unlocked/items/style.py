@@ -3,18 +3,16 @@
 It is defined in one place so that a method looks the same everywhere.
 """
 
-import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import matplotlib
 import numpy as np
 import pandas as pd
-from matplotlib import colormaps
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
 from matplotlib.figure import Figure
-from matplotlib.ticker import FixedLocator, LogLocator, MaxNLocator, NullFormatter, NullLocator, PercentFormatter
+from matplotlib.ticker import FixedLocator, LogLocator, MaxNLocator, NullFormatter, NullLocator
 
 matplotlib.use("agg")
 
@@ -101,20 +99,15 @@ def shared_legend(figure: Figure, columns: int) -> None:
     legend_below(figure, list(handles.values()), list(handles), columns)
 
 
-def legends_below(axes: Iterable[Axes], columns: int | Sequence[int] = 2) -> None:
-    """Add a legend below each panel. `columns` is the number of columns for all legends, or one number for each."""
-    for ax, count in zip(axes, itertools.repeat(columns) if isinstance(columns, int) else columns, strict=False):
+def legends_below(axes: Iterable[Axes], columns: Sequence[int]) -> None:
+    """Add a legend below each panel. `columns` has the number of columns for each."""
+    for ax, count in zip(axes, columns, strict=True):
         if any("(unfinished: " in str(line.get_label()) for line in ax.lines):
             count = 1
         if ax.has_data():
             ax.legend(loc="upper center", bbox_to_anchor=(0.5, -0.22), ncols=count, columnspacing=1.0)
         else:
             ax.text(0.5, 0.5, "not run", transform=ax.transAxes, ha="center", va="center")
-
-
-def sequential_colours(count: int) -> list[Any]:
-    """Return colours from dark to light for ordered categories other than methods, e.g. blocks or graphs."""
-    return list(colormaps["viridis"](np.linspace(0, 0.9, count)))
 
 
 MOST_BETWEEN = 20  # maximum number of ticks without a label on an axis
@@ -146,12 +139,6 @@ def label_log_axis(axis: Axis) -> None:
     axis.set_major_formatter("{x:.10g}")
     axis.set_minor_locator(LogLocator(subs=between))  # show that the axis is logarithmic
     axis.set_minor_formatter(NullFormatter())
-
-
-def show_percent(*axes: Axes) -> None:
-    """Show fractions on the y axes as percentages."""
-    for ax in axes:
-        ax.yaxis.set_major_formatter(PercentFormatter(1.0, symbol=""))
 
 
 def draw_curve(ax: Axes, x: Any, data: pd.DataFrame, look: Mapping[str, Any], *, band: bool = True) -> None:

@@ -76,12 +76,8 @@ def describe_rates(item: Item, plan: Plan) -> str:
 
 def build(item: Item, plan: Plan, results: Path, figures: Path) -> list[Path]:
     """Build an item, write its files to `figures/<scale>/<paper>/` and return their paths."""
-    return write_item(item, Sources(plan, results, figures), figures)
-
-
-def write_item(item: Item, sources: Sources, figures: Path) -> list[Path]:
-    context = gather_context(item, sources)
-    return output.save(draw_item(item, context), item.stem(figures, sources.plan.scale.name), context)
+    context = gather_context(item, Sources(plan, results, figures))
+    return output.save(draw_item(item, context), item.stem(figures, plan.scale.name), context)
 
 
 def draw_item(item: Item, context: Context) -> output.Figure | Table:

@@ -170,7 +170,7 @@ def _format_values(row: Row) -> Mapping[str, str]:
     finished = row["runs"] + row["diverged"]
     ours = format_ours(row) + (f"; another seed at {row['unfinished']}" if finished and row["unfinished"] else "")
     return {
-        "published": format_published(row) or NONE,
+        "published": format_published(row),
         "ours": ours,
         "seeds": str(finished) if finished and seconds else NONE,
         "trained on": row["our_data"] or NONE,

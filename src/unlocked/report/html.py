@@ -115,7 +115,7 @@ def tabulate_provenance(scales: Sequence[Sources]) -> dict[str, pd.DataFrame]:
     column = Frames(pd.concat(labelled, ignore_index=True), pd.DataFrame()).column
     changed = column("dirty").map({True: " (with local changes)", False: ""}).fillna("")
     machines = {"Hardware": column("hardware").map(_format_pairs), "Device": column("runtime.device")}
-    data = {"Data set": column("data.name").fillna("none"), "Source": column("data_source")}
+    data = {"Data set": column("data.name"), "Source": column("data_source")}
     tables = {
         "Scales": {"Scale": column("scale"), "Origin": column("origin").replace("", "recorded here")},
         "Code": {"Commit": column("commit").fillna("unknown") + changed},

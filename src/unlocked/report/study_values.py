@@ -8,7 +8,6 @@ from typing import Any
 import pandas as pd
 
 from unlocked.items.frames import Frames
-from unlocked.papers.run import Run
 from unlocked.planning.study_measures import TO_TARGET, is_percentage, is_rising
 lazy from unlocked.papers.acid.common import learning_rate as gossip_rate
 lazy from unlocked.papers.forward_gradient.training import learning_rate as forward_rate
@@ -93,11 +92,7 @@ def list_rates(run: Any) -> dict[str, float]:
     """Return the learning rates that apply in the first step, after the warm-up if there is one, and in the last."""
     last = run.total_gradients - run.get("workers", 1)
     steps = {"first": 0, "last": last}
-    if has_warm_up(run):
+    if run["optim.schedule"] == "large_batch" and run["optim.warmup_epochs"]:
         warm = math.ceil(run.optim.warmup_epochs * run.total_gradients / run.optim.epochs)
         steps = {"first": 0, "warm": min(last, warm) - 1, "last": last}
     return {when: (gossip_rate if run.paper == "acid" else forward_rate)(run, step) for when, step in steps.items()}
-
-
-def has_warm_up(run: Run) -> bool:
-    return run["optim.schedule"] == "large_batch" and bool(run["optim.warmup_epochs"])

@@ -1,12 +1,10 @@
-"""Our figures on the learning rate of A²CiD² and on the strength of its momentum."""
+"""Our figure on the learning rate of A²CiD² and the strength of its momentum."""
 
 import itertools
 import math
-from collections.abc import Sequence
 from fractions import Fraction
 from typing import Any
 
-import numpy as np
 import pandas as pd
 from matplotlib.axes import Axes
 
@@ -17,16 +15,10 @@ from unlocked.items.context import Context
 from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus
 from unlocked.items.networks import describe_network
-from unlocked.items.output import Canvas, drawn_from
-from unlocked.papers.acid.items.methods import (
-    COLORS,
-    NAMES,
-    PARTITION_NAMES,
-    choose_look_by_rate,
-    list_colour_shades,
-    name_method,
-)
+from unlocked.items.output import Figure
+from unlocked.papers.acid.items.methods import COLORS, NAMES, choose_look_by_rate, list_colour_shades, name_method
 
+PARTITION_NAMES = {"dirichlet": "Dirichlet", "label_sorted": "label-sorted"}
 POINTS = 16  # percentage points of accuracy below the best value that are shown
 NO_RATE = -0.07  # height of marks for learning rates at which all runs diverged: below the axis
 
@@ -87,16 +79,15 @@ def group_by_regime(frames: Frames) -> dict[str, Frames]:
     return groups
 
 
-def draw_means(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: float, **look: Any) -> None:
-    """Plot means in a column of `Frames.summary` with error bars, and a cross where some of the runs diverged.
+def draw_means(ax: Axes, table: pd.DataFrame, look: Look) -> None:
+    """Plot a method's accuracies by learning rate with error bars, and a cross where some of the runs diverged.
 
     If all of them diverged, there is no mean. The cross is then below the axis, at a different height for each method.
     """
-    y = scale * table[key]
-    deviation = scale * table[f"{key}_deviation"]
+    x, y = table["learning_rate"], 100 * table["average"]
     place = NO_RATE * (1 + 0.6 * len(ax.containers))
     look = {"marker": "o", **look}
-    ax.errorbar(x, y, yerr=deviation, markersize=3, elinewidth=0.7, **look)
+    ax.errorbar(x, y, yerr=100 * table["average_deviation"], markersize=3, elinewidth=0.7, **look)
     lost = table["diverged"] > 0
     cross = {"linestyle": "", "marker": "x", "color": look["color"]}
     ax.plot(x[lost & y.notna()], y[lost & y.notna()], markersize=6, **cross)
@@ -104,65 +95,42 @@ def draw_means(ax: Axes, x: pd.Series, table: pd.DataFrame, key: str, scale: flo
         ax.plot(gone, [place] * len(gone), transform=ax.get_xaxis_transform(), markersize=3.5, clip_on=False, **cross)
 
 
-def zoom_on_best(row: Sequence[Axes]) -> None:
-    """Limit the common y axis of a row of panels to the values near the best one."""
-    drawn = [line for ax in row for line in ax.lines if line.get_linestyle() != "None"]
-    values = np.concatenate([line.get_ydata(orig=False) for line in drawn])
-    values = values[np.isfinite(values)]
-    if values.size and (span := np.ptp(values)) > 0:  # otherwise all runs diverged, or there is only one value
-        best = values.max()
-        row[0].set_ylim(max(best - 1.2 * span, best - POINTS), best + 0.05 * min(span, POINTS))
+def summarise_by_learning_rate(frames: Frames) -> pd.DataFrame:
+    """Summarise every method of `list_compared_methods` by learning rate; `row` is its label.
 
-
-def summarise_by_learning_rate(frames: Frames, *metrics: str, **labels: Any) -> pd.DataFrame:
-    """Summarise every method of `list_compared_methods` by learning rate.
-
-    The columns are `metrics`, the consensus distance, the constant columns `labels`, and `row`, the method's label.
+    The test accuracies are `average` (of the averaged model) and `workers` (mean over single workers). Under
+    all-reduce, both are the same.
     """
-    frames = frames.assign(distance=consensus(frames))
-    tables = [
-        frames.select(**case).summary(["optim.lr"], *metrics, "distance").sort_values("optim.lr").assign(row=label)
-        for label, case in list_compared_methods(frames).items()
-    ]
-    return pd.concat(tables).assign(**labels).rename(columns={"optim.lr": "learning_rate"})
+    average = frames.column("test_accuracy")
+    workers = frames.column("worker_test_accuracy_mean").fillna(average)
+    frames = frames.assign(average=average, workers=workers, distance=consensus(frames))
+    tables = []
+    for label, case in list_compared_methods(frames).items():
+        means = frames.select(**case).summary(["optim.lr"], "average", "workers", "distance")
+        tables.append(means.sort_values("optim.lr").assign(row=label))
+    return pd.concat(tables).rename(columns={"optim.lr": "learning_rate"})
 
 
 def draw_against_learning_rate(ax: Axes, numbers: pd.DataFrame) -> None:
-    """Plot the test accuracy of the averaged model against the learning rate, with one curve per method."""
+    """Plot the test accuracy of the averaged model against the learning rate, near the best value."""
     for label, table in numbers.groupby("row", sort=False):
-        draw_means(ax, table["learning_rate"], table, "average", 100, **choose_look(str(label)))
-    ax.set(xscale="log")
+        draw_means(ax, table, choose_look(str(label)))
+    ax.set(xscale="log", xlabel="base learning rate", ylabel="test accuracy (%)")
     style.set_log_ticks(ax, sorted(numbers["learning_rate"].unique()))
     ax.tick_params(axis="x", pad=3 + 5.5 * numbers.loc[numbers["average"].isna(), "row"].nunique())
+    worst, best = 100 * numbers["average"].agg(["min", "max"])
+    if (span := best - worst) > 0:  # otherwise all runs diverged, or there is only one value
+        ax.set_ylim(max(best - 1.2 * span, best - POINTS), best + 0.05 * min(span, POINTS))
 
 
-def add_accuracies(frames: Frames) -> Frames:
-    """Add the test accuracies `average` (of the averaged model) and `workers` (mean over single workers).
-
-    Under all-reduce, both are the same.
-    """
-    average = frames.column("test_accuracy")
-    return frames.assign(average=average, workers=frames.column("worker_test_accuracy_mean").fillna(average))
-
-
-def summarise_rates_by_network(context: Context) -> pd.DataFrame:
-    """Return the accuracy of the averaged model and of single workers by learning rate, for every training setup."""
-    tables = []
-    for title, frames in group_by_regime(context.frames).items():
-        tables.append(summarise_by_learning_rate(add_accuracies(frames), "average", "workers", regime=title))
-    return pd.concat(tables)
-
-
-@drawn_from(summarise_rates_by_network)
-def learning_rate(numbers: pd.DataFrame, _: Context) -> Canvas:
-    regimes = dict(list(numbers.groupby("regime", sort=False)))
+def learning_rate(context: Context) -> Figure:
+    regimes = {title: summarise_by_learning_rate(frames) for title, frames in group_by_regime(context.frames).items()}
     rows = math.ceil(len(regimes) / 2)
     figure, axes = style.new(rows, min(2, len(regimes)), height=0.4 + 2.3 * rows, squeeze=False)
-    for ax, (title, group) in zip(axes.flat, regimes.items(), strict=False):
-        draw_against_learning_rate(ax, group)
-        ax.set(title=title, xlabel="base learning rate", ylabel="test accuracy (%)")
-        zoom_on_best([ax])
+    for ax, (title, numbers) in zip(axes.flat, regimes.items(), strict=False):
+        draw_against_learning_rate(ax, numbers)
+        ax.set_title(title)
     for ax in axes.flat[len(regimes) :]:
         ax.remove()
     style.shared_legend(figure, 3)
-    return figure
+    return Figure(figure, pd.concat(numbers.assign(regime=title) for title, numbers in regimes.items()))

@@ -3,47 +3,36 @@
 `configs/acid/items.yaml` describes the figures and lists their runs.
 """
 
-from collections.abc import Callable
-from typing import Any
-
-import networkx as nx
 import numpy as np
 import pandas as pd
-from matplotlib.axes import Axes
+from matplotlib.ticker import PercentFormatter
 lazy import scipy.stats
 
 from unlocked.gossip import schedule as schedules
 from unlocked.gossip import topology
-from unlocked.gossip.clock import Clock
-from unlocked.gossip.schedule import COMMUNICATION, EXPONENTIAL, GRADIENT, Schedule
+from unlocked.gossip.schedule import COMMUNICATION, GRADIENT, Schedule
 from unlocked.gossip.topology import GRAPHS
 from unlocked.items import style
 from unlocked.items.context import Context
-from unlocked.items.output import Canvas, Figure, drawn_from
+from unlocked.items.output import Figure
 from unlocked.items.style import draw_curves
 from unlocked.papers.acid.cluster import CLUSTER
-from unlocked.papers.acid.items.methods import (
-    choose_look_by_rate,
-    name_method,
-)
+from unlocked.papers.acid.items.methods import choose_look_by_rate, name_method
 
 EPOCHS = "epochs (all workers)"
 TIME = "time (mean gradient durations)"
 LOSS = "training loss of the workers (nats)"
-DISTANCE = r"$\frac{1}{n}\sum_i \|x_i-\bar x\|^2$"
 
 
-_LOSS_AND_ACCURACY = ["train_loss", "test_accuracy"]
-
-
-@drawn_from(lambda context: context.frames.curves(_LOSS_AND_ACCURACY, ["method", "workers", "rate"]))
-def large_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
+def large_ring(context: Context) -> Figure:
+    metrics = ["train_loss", "test_accuracy"]
+    numbers = context.frames.curves(metrics, ["method", "workers", "rate"])
     accuracies = numbers[numbers["metric"] == "test_accuracy"].sort_values("step")
     if "unfinished" in accuracies:
         accuracies = accuracies[accuracies["unfinished"].isna()]
     last = {name_method(row.method, row.rate): f": {100 * row.mean:.1f} %" for row in accuracies.itertuples()}
     figure, axes = style.new(1, 2, height=2.5)
-    panels = [(ax, metric, "epoch") for ax, metric in zip(axes, _LOSS_AND_ACCURACY, strict=True)]
+    panels = [(ax, metric, "epoch") for ax, metric in zip(axes, metrics, strict=True)]
     draw_curves(numbers, panels, ["method", "rate"], choose_look_by_rate)
     for line in (*axes[0].lines, *axes[1].lines):  # those of unfinished runs have other labels, and get no value
         label = str(line.get_label())
@@ -52,11 +41,11 @@ def large_ring(numbers: pd.DataFrame, _: Context) -> Canvas:
     if (losses := numbers.loc[numbers["metric"] == "train_loss", "mean"]).max() > 30 * losses.min():
         axes[0].set_yscale("log")
     axes[1].set(xlabel=EPOCHS, ylabel="test accuracy of the average (%)")
-    style.show_percent(axes[1])
+    axes[1].yaxis.set_major_formatter(PercentFormatter(1.0, symbol=""))
     where = f"{numbers['workers'].max()} workers"
     style.set_panel_titles(axes, [f"training loss, {where}", f"test accuracy, {where}"])
     style.shared_legend(figure, 2)
-    return figure
+    return Figure(figure, numbers)
 
 
 def asynchronous_trace(schedule: Schedule, horizon: float) -> pd.DataFrame:
@@ -123,24 +112,13 @@ def figure_2(context: Context) -> Figure:
     return Figure(figure, pd.concat([together.assign(panel="synchronous"), alone.assign(panel="asynchronous")]))
 
 
-def draw_graph(ax: Axes, name: str, workers: int, text: str, layout: Callable[[nx.Graph], Any]) -> None:
-    """Draw a graph with its title above and `text` below it. `layout` returns the places of its nodes."""
-    graph = topology.build(name, workers)
-    places = layout(graph)
-    nx.draw_networkx_edges(graph, places, ax=ax, width=0.5, edge_color=style.BLUE, alpha=0.6)
-    nx.draw_networkx_nodes(graph, places, ax=ax, node_size=12, node_color=style.BLACK)
-    ax.set(title=GRAPHS[name].title, aspect="equal", xlim=(-1.2, 1.2), ylim=(-1.2, 1.2))
-    ax.axis("off")
-    ax.text(0.5, -0.08, text, transform=ax.transAxes, ha="center", va="top")
-
-
 def figure_7(context: Context) -> Figure:
     workers = 32
     names = ("complete", "exponential", "ring")
     figure, axes = style.new(1, len(names), height=2.5)
     numbers = []
     for ax, name in zip(axes, names, strict=True):
-        edges = averagings_by_edge(name, workers, context.seeds[0], 2000, CLUSTER)
+        edges = averagings_by_edge(name, workers, context.seeds[0], gradients=2000)
         both = pd.concat([edges, edges.rename(columns={"i": "j", "j": "i"})])
         relative = both.assign(relative=both["count"] / both["expected"]).pivot(
             index="i", columns="j", values="relative"
@@ -160,12 +138,10 @@ def figure_7(context: Context) -> Figure:
     return Figure(figure, pd.concat(numbers))
 
 
-def averagings_by_edge(
-    name: str, workers: int, seed: int, gradients: int = 1000, clock: Clock = EXPONENTIAL
-) -> pd.DataFrame:
+def averagings_by_edge(name: str, workers: int, seed: int, gradients: int) -> pd.DataFrame:
     """Return counted and expected averagings per edge in so many `gradients` per worker, and a χ² test of them."""
     graph = topology.build(name, workers)
-    counts = schedules.availability(graph, 1.0, workers * gradients, seed, clock).communications_per_edge()
+    counts = schedules.availability(graph, 1.0, workers * gradients, seed, CLUSTER).communications_per_edge()
     rates = topology.edge_rates(graph)
     edges = pd.DataFrame([{"graph": name, "i": i, "j": j, "count": counts.get((i, j), 0)} for i, j in rates])
     edges["expected"] = sum(counts.values()) * np.array(list(rates.values())) / sum(rates.values())

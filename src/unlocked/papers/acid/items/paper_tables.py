@@ -1,7 +1,8 @@
 """The six tables of the A²CiD² paper, with our values beside the published ones. Our other tables are in `tables`."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 
 import networkx as nx
 import numpy as np
@@ -9,9 +10,8 @@ import pandas as pd
 
 from unlocked.gossip import topology
 from unlocked.items.cell import TableCell
-from unlocked.items.comparison import Place, compare_cells, format_ours, tabulate_cells
+from unlocked.items.comparison import compare_cells, format_ours, tabulate_cells
 from unlocked.items.context import Context
-from unlocked.items.measures import fit_exponent
 from unlocked.items.table import NONE, OURS, PUBLISHED, Format, Row, Table, make_number_format, tabulate
 from unlocked.papers.acid import cluster
 from unlocked.papers.acid.items.methods import NAMES, TITLES, chi
@@ -77,10 +77,9 @@ def table_2(context: Context) -> Table:
     for method, orders in ORDERS.items():
         for graph, order in orders.items():
             counts = [counters[method](graph, n) for n in SIZES]
+            exponent, _ = np.polyfit(np.log(SIZES), np.log(counts), 1)
             fit = pd.DataFrame({"method": method, "graph": graph, "workers": SIZES, "communications": counts})
-            fits.append(
-                fit.assign(exponent=fit_exponent(fit["workers"], fit["communications"]), published_exponent=order)
-            )
+            fits.append(fit.assign(exponent=exponent, published_exponent=order))
     numbers = pd.concat(fits)
     cells: dict[str, Format] = {
         "{graph}" + OURS: "n^{exponent:.2f} ({communications:.0f})".format_map,
@@ -144,26 +143,13 @@ def _compare_all_runs(context: Context, measures: Mapping[str, pd.Series] | None
     return compare_cells(replace(context, cells=(*context.cells, *cells)), measures)
 
 
-def _tabulate_all_runs(
-    context: Context,
-    numbers: pd.DataFrame,
-    place: Place,
-    corner: str,
-    notes: Sequence[str],
-    ours: Format = format_ours,
-) -> Table:
-    """Make a table from the result of `_compare_all_runs`, with a dash where nothing is published."""
-    shown = numbers.assign(published=numbers["published"].replace("", NONE))
-    return replace(tabulate_cells(context, shown, place, corner=corner, notes=notes, ours=ours), numbers=numbers)
-
-
 def _name_row(experiment: Row, unnamed: Mapping[str, object]) -> str:
     """Return a row's label: method, graph and rate, without the values that `unnamed` lists as defaults."""
     named = [key for key in TITLES if pd.notna(experiment.get(key)) and experiment[key] != unnamed.get(key)]
     return ", ".join([NAMES[experiment["method"]], *(TITLES[key](experiment[key]) for key in named)])
 
 
-def _tabulate_accuracies(context: Context, name_row: Callable[[Row], str]) -> Table:
+def _tabulate_accuracies(context: Context, unnamed: Mapping[str, object]) -> Table:
     """Build a table of the averaged model's test accuracy, with a column per number of workers.
 
     In its CSV file, `mean` and `deviation` are our values as fractions.
@@ -171,20 +157,17 @@ def _tabulate_accuracies(context: Context, name_row: Callable[[Row], str]) -> Ta
     numbers = _compare_all_runs(context)
     numbers["mean"] = numbers["ours"] / 100
     numbers["deviation"] = numbers["ours_deviation"].fillna(0.0).where(numbers["runs"] > 0) / 100
-    frames = context.frames.assign(row=[name_row(run) for run in context.frames.runs.to_dict("records")])
+    frames = context.frames.assign(row=[_name_row(run, unnamed) for run in context.frames.runs.to_dict("records")])
     notes = [context.learning_rates(frames, "row")] if len(frames.runs) else []
-    return _tabulate_all_runs(
-        context, numbers, lambda cell: [(name_row(cell), f"n = {cell['workers']}")], "test accuracy (%)", notes
-    )
+
+    def place(cell: Row) -> list[tuple[str, str]]:
+        return [(_name_row(cell, unnamed), f"n = {cell['workers']}")]
+
+    return tabulate_cells(context, numbers, place, corner="test accuracy (%)", notes=notes)
 
 
-def table_4(context: Context) -> Table:
-    return _tabulate_accuracies(context, lambda experiment: _name_row(experiment, {"rate": 1}))
-
-
-def table_5(context: Context) -> Table:
-    return _tabulate_accuracies(context, lambda experiment: _name_row(experiment, {"graph": "ring"}))
-
+table_4 = partial(_tabulate_accuracies, unnamed={"rate": 1})
+table_5 = partial(_tabulate_accuracies, unnamed={"graph": "ring"})
 
 STATISTICS = {  # headers by metric
     "minutes": "minutes",
@@ -216,7 +199,7 @@ def table_6(context: Context) -> Table:
         *(f"{clock} The all-reduce does not overlap with gradients." for clock in clocks),
         *_describe_ratios(numbers),
     ]
-    return _tabulate_all_runs(context, numbers, place, f"n = {workers}", notes, format_statistic)
+    return tabulate_cells(context, numbers, place, corner=f"n = {workers}", notes=notes, ours=format_statistic)
 
 
 def _describe_ratios(numbers: pd.DataFrame) -> list[str]:

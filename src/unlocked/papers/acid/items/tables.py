@@ -12,47 +12,26 @@ import pandas as pd
 from unlocked.gossip import schedule as schedules
 from unlocked.gossip import topology
 from unlocked.items.context import Context
-from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus
 from unlocked.items.table import Table, make_number_format, mean_deviation, tabulate
 from unlocked.papers.acid import cluster
-from unlocked.papers.acid.items import methods
-from unlocked.papers.acid.items.methods import (
-    NAMES,
-    look_up_reference,
-)
+from unlocked.papers.acid.items.methods import NAMES
 
 OVER_SEEDS = "Mean ± standard deviation over seeds"
 
 
-def _mark_clipped(frames: Frames) -> pd.Series:
-    """Return the ending of each run's label, which says whether its gradients are clipped."""
-    return frames.column("optim.clip").notna().map({True: ", clipped", False: ""})
-
-
 def gap_to_allreduce(context: Context) -> Table:
-    rates = {f"{NAMES['baseline']}, {rate:g} com/∇": {"rate": rate} for rate in sorted(context.frames.values("rate"))}
+    rates = {f"{NAMES['baseline']}, {rate:g} com/∇": {"rate": rate} for rate in context.frames.values("rate")}
     frames = context.frames.labelled(rates | {NAMES["allreduce"]: {"method": "allreduce"}})
-    frames = frames.assign(row=frames.column("row") + _mark_clipped(frames))
+    clipped = frames.column("optim.clip").notna().map({True: ", clipped", False: ""})
+    frames = frames.assign(row=frames.column("row") + clipped)
     shown = frames.summary(["row"], accuracy="test_accuracy", loss="average_train_loss")
     cells = {"test accuracy (%)": mean_deviation("accuracy"), "training loss": mean_deviation("loss", ".3f", 1.0)}
     notes = (f"{OVER_SEEDS}. com/∇: communications per gradient.", context.learning_rates(frames, "row"))
     return tabulate(shown, "{row}", cells, corner="average of all workers", notes=notes)
 
 
-RATIO = mean_deviation("ratio", ".3g", 1.0, ".2g")
-
-
-def add_distance_ratio(frames: Frames, rows: methods.Cases, row: str, *same: str) -> Frames:
-    """Add `ratio` to the runs of `rows`: consensus distance relative to the run in `row` with equal seed and `same`."""
-    frames = frames.labelled(rows)
-    runs = frames.runs.assign(distance=consensus(frames))
-    return frames.assign(
-        ratio=runs["distance"] / look_up_reference(runs, runs["row"] == row, same, ["distance"])["distance"]
-    )
-
-
-ENGINE_ROWS: methods.Cases = {
+ENGINE_ROWS = {
     f"{NAMES[method]}, {name}": {"method": method, "engine": engine}
     for method in ("baseline", "acid")
     for engine, name in (("virtual", "virtual time"), ("processes", "processes"))
@@ -123,7 +102,7 @@ def list_averagings_before_gradients(events: schedules.Schedule) -> np.ndarray:
 
 
 EXACT = {"dynamics": "exact", "optim.clip": None, "init": "common", "batch_norm": "recalibrate"}
-RELEASED_ROWS: methods.Cases = {
+RELEASED_ROWS: dict[str, dict[str, Any]] = {
     "exact dynamics": EXACT,
     "released dynamics": EXACT | {"dynamics": "released"},
     "exact dynamics, clipped gradients": EXACT | {"optim.clip": 1.0},
@@ -135,10 +114,13 @@ RELEASED_ROWS: methods.Cases = {
 
 
 def released_code(context: Context) -> Table:
+    frames = context.frames.labelled(RELEASED_ROWS)
+    exact = frames.completed.select(row="exact dynamics")
+    reference = frames.column("seed").map(consensus(exact).set_axis(exact.column("seed")))
     columns = {"ratio": "ratio", "average": "test_accuracy", "workers": "worker_test_accuracy_mean"}
-    shown = add_distance_ratio(context.frames, RELEASED_ROWS, "exact dynamics").summary(["row", *EXACT], **columns)
+    shown = frames.assign(ratio=consensus(frames) / reference).summary(["row", *EXACT], **columns)
     cells = {
-        "distance / exact": RATIO,
+        "distance / exact": mean_deviation("ratio", ".3g", 1.0, ".2g"),
         "average (%)": mean_deviation("average"),
         "workers, mean (%)": mean_deviation("workers"),
     }

@@ -2,7 +2,9 @@
 
 from typing import Any
 
+import numpy as np
 import pandas as pd
+from matplotlib import colormaps
 from matplotlib.colors import to_hex
 
 from unlocked.forward_gradient.method import Method
@@ -15,7 +17,8 @@ from unlocked.papers.forward_gradient.published_curves import EPOCH, QUANTITIES,
 
 METRICS = ("train_loss", "block_train_loss", "cosine")
 _DOTS = overlay.UNDER | overlay.POINTS | {"linestyle": "", "markersize": 7, "alpha": 0.45}
-_SPARE = (style.SKY, style.PURPLE, style.ORANGE, *style.sequential_colours(24)[::-1])  # for methods that share a guess
+# for methods that share a guess
+_SPARE = (style.SKY, style.PURPLE, style.ORANGE, *colormaps["viridis"](np.linspace(0.9, 0, 24)))
 
 
 def list_points(frames: Frames) -> pd.DataFrame:

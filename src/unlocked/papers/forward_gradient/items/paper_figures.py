@@ -13,7 +13,7 @@ from unlocked.items import style
 from unlocked.items.agreement import draw_agreement, measure_agreement
 from unlocked.items.context import Context
 from unlocked.items.frames import Frames
-from unlocked.items.output import Canvas, drawn_from
+from unlocked.items.output import Canvas, Figure
 from unlocked.items.table import Row
 from unlocked.papers.forward_gradient import plotted, published_curves
 from unlocked.papers.forward_gradient.items import overlay
@@ -40,10 +40,6 @@ def _name_epochs(numbers: pd.DataFrame, context: Context) -> pd.DataFrame:
     if not _has_papers_size(context):
         return numbers
     return numbers.assign(epoch=numbers["step"] / published_curves.EPOCH, smoothed_epoch=numbers["epoch"])
-
-
-def _place_curves(numbers: pd.DataFrame) -> pd.DataFrame:
-    return numbers.assign(epoch=numbers.get("smoothed_epoch", numbers["epoch"]))
 
 
 def _add_legend(figure: Canvas, is_overlaid: bool, columns: int) -> None:
@@ -107,21 +103,18 @@ def _final_local_losses(context: Context) -> pd.DataFrame:
     return lost.merge(final, how="left", on=METHOD).rename(columns={"index": "block"})
 
 
-@drawn_from(_final_local_losses)
-def losses_by_block(numbers: pd.DataFrame, context: Context) -> Canvas:
+def losses_by_block(context: Context) -> Figure:
     """Figures 2 and 7."""
-    return _draw_losses(numbers, context, "block", "loss of the auxiliary net (nats)", marker="o", markersize=2.4)
+    numbers = _final_local_losses(context)
+    figure = _draw_losses(numbers, context, "block", "loss of the auxiliary net (nats)", marker="o", markersize=2.4)
+    return Figure(figure, numbers)
 
 
-def _losses(context: Context) -> pd.DataFrame:
-    frames = published_curves.smooth_frames(context.frames) if _has_papers_size(context) else context.frames
-    return _name_epochs(sort_by_method(frames).curves(list(LOSSES), METHOD), context)
-
-
-@drawn_from(_losses)
-def losses_over_epochs(numbers: pd.DataFrame, context: Context) -> Canvas:
+def losses_over_epochs(context: Context) -> Figure:
     """Figures 3 and 6."""
-    return _draw_losses(_place_curves(numbers), context, "epoch", "cross-entropy (nats)")
+    frames = published_curves.smooth_frames(context.frames) if _has_papers_size(context) else context.frames
+    numbers = sort_by_method(frames).curves(list(LOSSES), METHOD)
+    return Figure(_draw_losses(numbers, context, "epoch", "cross-entropy (nats)"), _name_epochs(numbers, context))
 
 
 def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
@@ -140,17 +133,16 @@ def _local_losses_and_cosines(context: Context) -> pd.DataFrame:
     curves = pd.concat(shown.curve(metric, ["auxiliary", "index"]) for metric in metrics)
     lost = frames.runs.groupby("auxiliary", sort=False)["diverged"].sum().reset_index()
     kept = curves[(curves["step"] > 0) | (curves["metric"] == "cosine")]
-    return _name_epochs(lost.merge(kept, how="left", on="auxiliary").rename(columns={"index": "block"}), context)
+    return lost.merge(kept, how="left", on="auxiliary").rename(columns={"index": "block"})
 
 
-@drawn_from(_local_losses_and_cosines)
-def local_guesses(numbers: pd.DataFrame, context: Context) -> Canvas:
+def local_guesses(context: Context) -> Figure:
     """Figures 4, 5, 8 and 9: two rows of ours, or of the start of the training, above the paper's two rows."""
 
     def look(auxiliary: str) -> dict[str, Any]:
         return {"label": auxiliary, "color": AUXILIARY_COLOURS.get(auxiliary, style.PURPLE)}
 
-    numbers = _place_curves(numbers)
+    numbers = _local_losses_and_cosines(context)
     published = _select_published(context)
     is_overlaid = _has_papers_size(context)
     along, upper, lower = ("step", "the start", "all epochs") if is_overlaid else ("epoch", "ours", "published")
@@ -180,13 +172,13 @@ def local_guesses(numbers: pd.DataFrame, context: Context) -> Canvas:
     for ax, label in zip(axes[:, 0], 2 * ["local loss (nats)", "cosine of guess and target"], strict=True):
         ax.set_ylabel(label)
     _add_legend(figure, is_overlaid, 4 if is_overlaid else 6)
-    return figure
+    return Figure(figure, _name_epochs(numbers, context))
 
 
-@drawn_from(measure_agreement)
-def agreement(numbers: pd.DataFrame, _: Context) -> Canvas:
+def agreement(context: Context) -> Figure:
     def look(cell: Row) -> tuple[str, str]:
         method = Method(cell["target"], cell["guess"])
         return method.label, method.colour
 
-    return draw_agreement(numbers, look)
+    cells = measure_agreement(context)
+    return Figure(draw_agreement(cells, look), cells)

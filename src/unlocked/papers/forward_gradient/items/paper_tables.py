@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 import pandas as pd
 
@@ -130,52 +131,24 @@ def _describe_runs(context: Context) -> list[str]:
     return [*notes, rates]
 
 
-def global_target(context: Context) -> Table:
-    """Tables 2 and 3."""
-    return _tabulate(context, (_label_guess, _label_auxiliary), (_label_data, _label_space))
-
-
-def table_4(context: Context) -> Table:
-    return _tabulate(context, (_label_blocks, _label_auxiliary), (_label_guess, _label_space))
-
-
-def table_5(context: Context) -> Table:
-    return _tabulate(context, (_label_guess, _label_auxiliary), (_label_blocks, _label_space))
-
-
-def table_6(context: Context) -> Table:
-    return _tabulate(context, (_label_blocks,), (_label_auxiliary,))
+global_target = partial(_tabulate, rows=[_label_guess, _label_auxiliary], columns=[_label_data, _label_space])  # 2, 3
+table_4 = partial(_tabulate, rows=[_label_blocks, _label_auxiliary], columns=[_label_guess, _label_space])
+table_5 = partial(_tabulate, rows=[_label_guess, _label_auxiliary], columns=[_label_blocks, _label_space])
+table_6 = partial(_tabulate, rows=[_label_blocks], columns=[_label_auxiliary])
+table_8 = partial(_tabulate, rows=[_label_width, _label_guess, _label_auxiliary], columns=[_label_space])
+table_9 = partial(_tabulate, rows=[_label_data, _label_blocks, _label_auxiliary], columns=[_label_guess, _label_space])
+table_10 = partial(_tabulate, rows=[_label_width, _label_auxiliary], columns=[_label_guess, _label_space])
+table_11 = partial(_tabulate, rows=[_label_auxiliary], columns=[_label_blocks, _label_space])
 
 
 def table_7(context: Context) -> Table:
-    return _tabulate(
-        _by_data_set(context), (_label_data, _label_guess, _label_auxiliary), (_label_blocks, _label_space)
-    )
-
-
-def table_8(context: Context) -> Table:
-    return _tabulate(context, (_label_width, _label_guess, _label_auxiliary), (_label_space,))
-
-
-def table_9(context: Context) -> Table:
-    return _tabulate(context, (_label_data, _label_blocks, _label_auxiliary), (_label_guess, _label_space))
-
-
-def table_10(context: Context) -> Table:
-    return _tabulate(context, (_label_width, _label_auxiliary), (_label_guess, _label_space))
-
-
-def table_11(context: Context) -> Table:
-    return _tabulate(context, (_label_auxiliary,), (_label_blocks, _label_space))
+    """The cells of each data set stand together."""
+    order = list(dict.fromkeys(cell.settings["data.name"] for cell in context.cells))
+    cells = tuple(sorted(context.cells, key=lambda cell: order.index(cell.settings["data.name"])))
+    rows = [_label_data, _label_guess, _label_auxiliary]
+    return _tabulate(replace(context, cells=cells), rows, [_label_blocks, _label_space])
 
 
 def table_12(context: Context) -> Table:
     note = "Unlike in every other table, the paper's random guesses are better in the activities than in the weights."
-    return _tabulate(context, (_label_target, _label_guess), (_label_blocks, _label_space), note)
-
-
-def _by_data_set(context: Context) -> Context:
-    """Return the context with the cells of each data set together."""
-    order = list(dict.fromkeys(cell.settings["data.name"] for cell in context.cells))
-    cells = sorted(context.cells, key=lambda cell: order.index(cell.settings["data.name"]))
-    return replace(context, cells=tuple(cells))
+    return _tabulate(context, [_label_target, _label_guess], [_label_blocks, _label_space], note)

@@ -1,6 +1,5 @@
 """Names and order of the methods in tables, and our table on the size of the auxiliary nets."""
 
-from collections.abc import Iterable
 from typing import Any
 
 import pandas as pd
@@ -13,16 +12,7 @@ from unlocked.items.table import Row, Table, mean_deviation, tabulate
 from unlocked.papers.forward_gradient.items.names import SPACES
 from unlocked.vision.auxiliary import HIDDEN
 
-SEEDS_NOTE = "Mean ± standard deviation over seeds; –: not run at this scale."
-CORNER = "test (training) accuracy, %"
-ACCURACY = mean_deviation("test_accuracy", beside="train_accuracy")
-ACCURACIES = ("test_accuracy", "train_accuracy", "best_test_accuracy")
-
-
-def guess_order() -> list[str]:
-    """Return the guesses in the order of tables: the target itself, none, those from auxiliary nets, noise."""
-    order = ("target", "nothing", "head", "error", "noise")
-    return sorted(guesses.names(), key=lambda name: order.index(guesses.get(name).source))
+SOURCES = ("target", "nothing", "head", "error", "noise")  # of guesses, in the order of tables
 
 
 def method_name(run: Row) -> str:
@@ -41,35 +31,33 @@ def sort_by_method(frames: Frames) -> Frames:
     Methods without a projection come first. Both groups are sorted by target, guess (from auxiliary nets, then noise),
     space, auxiliary net and seed.
     """
+    names = sorted(guesses.names(), key=lambda name: SOURCES.index(guesses.get(name).source))
 
     def order(run: Row) -> tuple[Any, ...]:
         projected = Method(run["target"], run["guess"]).is_projected
-        guess = guess_order().index(run["guess"])
         settings = run.get("space") == "weight", not run.get("averaged"), str(run.get("auxiliary")), run["seed"]
-        return projected, run["target"], guess, *settings
+        return projected, run["target"], names.index(run["guess"]), *settings
 
     runs = frames.runs.to_dict("records")
     table = frames.runs.assign(method=[method_name(run) for run in runs])
     return Frames(table.iloc[sorted(range(len(runs)), key=lambda k: order(runs[k]))], frames.history)
 
 
-def repeat_under_values(numbers: pd.DataFrame, column: str, values: Iterable[str]) -> pd.DataFrame:
-    """Repeat rows that have no value in a column for each of `values`, so that tables show them under every value.
-
-    Other rows are kept if they have one of the values. Rows of the same method stay together.
-    """
-    has_none = numbers[column].isna() | (numbers[column] == "none")
-    parts = [numbers[has_none | (numbers[column] == value)].assign(**{column: value}) for value in values]
-    return pd.concat(parts).set_index("method").loc[numbers["method"].unique()].reset_index()
-
-
 def auxiliary_width(context: Context) -> Table:
+    """A method without an auxiliary net stands in every column."""
     frames = sort_by_method(context.frames)
     width = frames.column("model.auxiliary_width").astype(float).fillna(frames.runs["model.width"])
     channels = (HIDDEN["cnn"] * width).round().where(frames.column("auxiliary").notna())
     frames = frames.assign(channels=channels.map(lambda count: "none" if pd.isna(count) else f"{count:.0f}"))
-    numbers = frames.summary(["method", "target", "guess", "space", "averaged", "channels"], *ACCURACIES)
-    shown = repeat_under_values(numbers, "channels", [f"{count:.0f}" for count in sorted(channels.dropna().unique())])
-    notes = SEEDS_NOTE, "Backpropagation uses no auxiliary net.", context.learning_rates(frames, "method")
-    cells = {"{channels} hidden channels": ACCURACY}
-    return tabulate(shown, "{method}", cells, corner=CORNER, notes=notes, numbers=numbers)
+    by = ["method", "target", "guess", "space", "averaged", "channels"]
+    numbers = frames.summary(by, "test_accuracy", "train_accuracy", "best_test_accuracy")
+    counts = [f"{count:.0f}" for count in sorted(channels.dropna().unique())]
+    columns = [numbers[numbers["channels"].isin([count, "none"])].assign(channels=count) for count in counts]
+    shown = pd.concat(columns).set_index("method").loc[numbers["method"].unique()].reset_index()
+    notes = (
+        "Mean ± standard deviation over seeds; –: not run at this scale.",
+        "Backpropagation uses no auxiliary net.",
+        context.learning_rates(frames, "method"),
+    )
+    cells = {"{channels} hidden channels": mean_deviation("test_accuracy", beside="train_accuracy")}
+    return tabulate(shown, "{method}", cells, corner="test (training) accuracy, %", notes=notes, numbers=numbers)
