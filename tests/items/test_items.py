@@ -26,7 +26,6 @@ from unlocked.items.frames import Frames
 from unlocked.items.measures import consensus
 from unlocked.items.table import Table
 from unlocked.papers.acid.items.methods import name_method
-from unlocked.papers.forward_gradient import estimator_error
 from unlocked.planning.plan import CLAIMS, Plan
 from unlocked.report.build import build
 from unlocked.report.sources import Sources
@@ -82,9 +81,7 @@ def small(tmp_path_factory: pytest.TempPathFactory) -> Plan:
 @pytest.fixture(scope="module")
 def results(small: Plan, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("results")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(estimator_error, "DRAWS", 2)
-        runner.train(list(small.runs.values()), folder)
+    runner.train(list(small.runs.values()), folder)
     return folder
 
 

@@ -179,7 +179,7 @@ def test_elsewhere_the_spread_over_seeds_decides(
 
 
 def test_a_run_without_final_values_is_undecided(path: Path, tmp_path: Path) -> None:
-    """Some studies have neither accuracy nor loss. However many seeds they have, nothing shows that they agree."""
+    """Some runs of earlier releases have neither accuracy nor loss. Nothing shows that they agree."""
     first = pd.read_csv(path).iloc[:1].assign(**dict.fromkeys(runs_table.FINAL_VALUES))
     pd.concat(first.assign(run=f"s{k}") for k in range(5)).to_csv(tmp_path / "runs.csv", index=False)
     text = runs_table.compare(first.assign(run="s0", generation="another", history="0" * 16), tmp_path / "runs.csv")
