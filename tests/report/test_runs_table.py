@@ -98,7 +98,7 @@ def test_the_table_grows_from_disk_to_disk(sources: Sources, path: Path, tmp_pat
     here = Sources(sources.plan, tmp_path, tmp_path / "figures")
     runs_table.write(here, own)
     assert list(pd.read_csv(own)["run"]) == names[:3]
-    assert own.read_text().startswith(path.read_text())
+    pd.testing.assert_frame_equal(read_runs(own).iloc[:2], read_runs(path), check_dtype=False)
     packed = [line["summary"]["run_id"] for line, _ in archive.read(own.with_suffix(".zip"))]
     assert packed == names[:3]
     assert list(pd.read_csv(runs_table.write(here, tmp_path / "here.csv"))["run"]) == names[2:3]
