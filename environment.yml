@@ -37,23 +37,23 @@ dependencies:
       - dpath==2.2.0
       - execnet==2.1.2
       - fastjsonschema==2.23.0
-      - filelock==4.7.0
+      - filelock==4.8.0
       - fonttools==4.69.1
       - frozenlist==1.8.0
-      - fsspec==2026.9.0
+      - fsspec==2027.1.0
       - gitdb==4.0.12
-      - gitpython==3.3.3
+      - gitpython==3.3.4
       - "greenlet==3.5.6 ; platform_machine == 'AMD64' or platform_machine == 'WIN32' or platform_machine == 'aarch64' or platform_machine == 'amd64' or platform_machine == 'ppc64le' or platform_machine == 'win32' or platform_machine == 'x86_64'"
       - h11==0.16.0
       - "hf-xet==1.9.0 ; platform_machine == 'AMD64' or platform_machine == 'ARM64' or platform_machine == 'aarch64' or platform_machine == 'amd64' or platform_machine == 'arm64' or platform_machine == 'x86_64'"
       - httpcore==1.0.9
-      - "httpcore2==2.18.5 ; sys_platform != 'emscripten'"
+      - "httpcore2==2.19.1 ; sys_platform != 'emscripten'"
       - httpx==0.29.0
-      - httpx2==2.18.5
+      - httpx2==2.19.1
       - "httpx2-jsfetch==1.0 ; sys_platform == 'emscripten'"
-      - huggingface-hub==2.9.0
+      - huggingface-hub==2.10.0
       - humanfriendly==10.1
-      - hypothesis==6.179.0
+      - hypothesis==6.187.2
       - identify==2.6.20
       - idna==3.22
       - immutables==0.21
@@ -63,7 +63,7 @@ dependencies:
       - jsonschema==4.26.0
       - jsonschema-specifications==2025.9.1
       - jupyter-core==5.9.1
-      - kernels==0.19.3
+      - kernels==0.19.4
       - kiwisolver==1.5.1
       - "librt==0.17.0 ; platform_python_implementation != 'PyPy'"
       - lightning==2.6.6
@@ -107,7 +107,7 @@ dependencies:
       - pathspec==1.1.1
       - peft==0.22.0
       - pillow==13.1.0
-      - platformdirs==4.16.0
+      - platformdirs==4.17.0
       - pluggy==1.7.0
       - pre-commit==4.7.0
       - propcache==0.5.4
@@ -119,7 +119,7 @@ dependencies:
       - pydantic-core==2.50.5
       - pygments==2.21.1
       - pyparsing==3.3.4
-      - "pyreadline3==3.6.1 ; sys_platform == 'win32'"
+      - "pyreadline3==5.0.5 ; sys_platform == 'win32'"
       - pytest==9.2.0
       - pytest-timeout==2.4.0
       - pytest-xdist==3.9.0
@@ -129,17 +129,17 @@ dependencies:
       - pytorch-lightning==2.6.6
       - pyyaml==6.0.5
       - referencing==0.37.0
-      - regex==2027.1.7
+      - regex==2027.1.8
       - requests==2.34.2
       - rich==15.0.0
       - rpds-py==2026.12.2
-      - ruff==0.17.8
+      - ruff==0.17.9
       - safetensors==0.8.0
       - scikit-learn==1.10.0
       - scipy==1.18.1
       - setuptools==84.2.1
       - shellingham==1.5.4
-      - shfmt-py==4.2.0
+      - shfmt-py==4.3.0
       - smart-open==7.7.1
       - smmap==5.0.3
       - snakefmt==2.1.0
@@ -158,7 +158,7 @@ dependencies:
       - sqlmodel==0.0.37
       - sympy==1.14.0
       - tabulate==0.10.0
-      - tenacity==9.2.1
+      - tenacity==9.3.0
       - threadpoolctl==3.8.0
       - throttler==1.2.3
       - timm==1.1.0
@@ -173,7 +173,7 @@ dependencies:
       - "triton==3.9.0 ; python_full_version < '3.16' and sys_platform == 'linux'"
       - "truststore==0.10.5 ; sys_platform != 'emscripten'"
       - typer==0.37.1
-      - types-jsonschema==4.26.0.20261224
+      - types-jsonschema==4.26.0.20270108
       - types-pyyaml==6.0.12.20261230
       - types-tabulate==0.10.0.20261223
       - typing-extensions==4.16.0
@@ -181,7 +181,7 @@ dependencies:
       - tzdata==2026.6
       - urllib3==2.8.1
       - virtualenv==21.14.5
-      - wandb==0.32.0
+      - wandb==0.33.0
       - wandb-workspaces==0.5.0
       - wrapt==2.5.2
       - xxhash==4.1.0
