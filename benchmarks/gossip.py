@@ -1,12 +1,10 @@
 """Measures the gossip simulator: `python benchmarks/gossip.py`, under ten minutes on one core.
 
 Writes `benchmarks/results/gossip.json` and `gossip.md`: the simulator's overhead over plain gradient computation, time
-and memory by number of workers, the effect of the A²CiD² momentum on a quadratic problem, and trainings over a slow
-network link.
+and memory by number of workers, and trainings over a slow network link.
 """
 
 import argparse
-import itertools
 import multiprocessing
 import time
 from collections.abc import Callable, Iterator
@@ -20,13 +18,12 @@ import numpy as np
 import pages
 import pandas as pd
 import psutil
-import scipy.stats
 import torch
 from threadpoolctl import threadpool_limits
 from torch.nn.functional import cross_entropy
 
 from unlocked.papers.acid.common import build_model
-from unlocked.papers.acid.settings import Acid, Evaluation, LargeBatch, Network, PartitionedData, SimulatorRuntime
+from unlocked.papers.acid.settings import Acid, LargeBatch, Network, PartitionedData, SimulatorRuntime, WorkerEvaluation
 from unlocked.papers.acid.training import GossipTraining
 from unlocked.papers.base import Measurement
 from unlocked.papers.run import Run
@@ -101,7 +98,7 @@ def contestants(network: str, options: pages.Options) -> dict[str, Callable[[], 
         model=Network(name=network, width=setup["width"]),
         workers=setup["workers"],
         optim=LargeBatch(lr=0.02, batch_size=BATCH, epochs=turns * options.gradients * BATCH / IMAGES),
-        evaluation=Evaluation(points=turns),
+        evaluation=WorkerEvaluation(points=turns),
     )
     ways = {way: replace(run, runtime=SimulatorRuntime(execution=way)) for way in setup["ways"]}
     trainings = {way: GossipTraining(own, data) for way, own in ways.items()}
@@ -142,20 +139,13 @@ def bare_turns(run: Acid, data: Dataset, gradients: int) -> Iterator[None]:
 
 WORKERS = (64, 256, 1024)
 GRADIENTS = 10  # per worker
-GROWTH: dict[str, dict[str, Any]] = {
-    "averaging": {"study": "averaging", "quadratic.dimension": 8970, "quadratic.horizon": 10.0},
-    "training": {},
-}
 
 
-def growth_cell(study: str, workers: int) -> dict[str, Any]:
+def growth_cell(workers: int) -> dict[str, Any]:
     """Measure time and memory of one run without its evaluation. Must run in a new process to measure its memory."""
     torch.set_num_threads(1)
     threadpool_limits(1)
-    settings = {"workers": workers, "evaluation.points": 1, **GROWTH[study]}
-    if study == "training":
-        settings["optim.epochs"] = GRADIENTS * workers / (1437 // 8)
-    run = run_of(settings)
+    run = run_of({"workers": workers, "evaluation.points": 1, "optim.epochs": GRADIENTS * workers / (1437 // 8)})
     data = load_data(data_key(run))
     before = psutil.Process().memory_info().rss
     start = time.process_time()
@@ -166,7 +156,6 @@ def growth_cell(study: str, workers: int) -> dict[str, Any]:
     took = time.process_time() - prepared
     events = training.counts()
     return {
-        "study": study,
         "workers": workers,
         "gradients": events["gradients"],
         "averagings": events["communications"],
@@ -174,55 +163,16 @@ def growth_cell(study: str, workers: int) -> dict[str, Any]:
         "seconds": round(took, 2),
         "microseconds per event": round(1e6 * took / (events["gradients"] + events["communications"]), 1),
         "MB": round((psutil.Process().memory_info().rss - before) / 2**20),
-        "MB of all vectors": round(training.engine.x.nbytes * (3 if study == "training" else 2) / 2**20),
+        "MB of all vectors": round(training.engine.x.nbytes * 3 / 2**20),
     }
 
 
 def growth() -> pages.Rows:
-    """Measure pure averaging (float64) and a short training (float32) on rings of 64 to 1024 workers."""
+    """Measure a short training on rings of 64 to 1024 workers."""
     rows = []
-    for cell in itertools.product(GROWTH, WORKERS):
+    for workers in WORKERS:
         with ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as own:
-            rows.append(own.submit(growth_cell, *cell).result())
-    return rows
-
-
-# The effect of the A²CiD² momentum
-
-SETTINGS = {
-    "lr .005, momentum .9, iid": (0.005, 0.9, False),
-    "lr .005, momentum .9, heterogeneous": (0.005, 0.9, True),
-    "lr .05, no momentum, heterogeneous": (0.05, 0.0, True),
-    "lr .05, no momentum, iid": (0.05, 0.0, False),
-}
-VARIANTS: dict[str, dict[str, Any]] = {
-    "baseline rate 2": {"method": "baseline", "rate": 2.0},
-    "exact": {"method": "acid"},
-    "released": {"method": "acid", "dynamics": "released"},
-}
-
-
-def distance(lr: float, momentum: float, heterogeneous: bool, seed: int, variant: dict[str, Any]) -> float:
-    """Return the mean consensus distance over the second half of a run on the quadratic problem."""
-    settings = {"study": "quadratic", "workers": 64, "seed": seed, "evaluation.points": 40}
-    problem = {"optim.lr": lr, "optim.momentum": momentum, "quadratic.heterogeneous": heterogeneous}
-    measured = measurements(settings | problem | variant)
-    half = [one.metrics for one in measured if one.virtual_time >= 500]
-    return float(np.mean([m.get("consensus_distance_stored", m["consensus_distance"]) for m in half]))
-
-
-def quadratic_table(seeds: int) -> pages.Rows:
-    """Return consensus distances relative to the baseline at rate 1: means and half 95 % intervals over seeds."""
-    rows = []
-    for name, problem in SETTINGS.items():
-        reference = np.array([distance(*problem, seed, {"method": "baseline"}) for seed in range(seeds)])
-        row: dict[str, Any] = {"setting": name, "seeds": seeds}
-        for variant, changes in VARIANTS.items():
-            distances = np.array([distance(*problem, seed, changes) for seed in range(seeds)])
-            ratios = distances / reference
-            row[variant] = round(distances.mean() / reference.mean(), 3)
-            row[f"± {variant}"] = round(scipy.stats.t.ppf(0.975, seeds - 1) * scipy.stats.sem(ratios), 3)
-        rows.append(row)
+            rows.append(own.submit(growth_cell, workers).result())
     return rows
 
 
@@ -283,12 +233,11 @@ def wide_area(seeds: int) -> pages.Rows:
 
 
 def measure(options: argparse.Namespace) -> dict[str, pages.Rows]:
-    """Measure all tables. Options: `seeds` of the quadratic problem, `link_seeds` of the trainings over a link."""
+    """Measure all tables. Options: `link_seeds` of the trainings over a link."""
     return {
         "engine": pages.meant(ratios(pages.Options()), MEANINGS),
         "growth": growth(),
         "wide_area": wide_area(options.link_seeds),
-        "quadratic": quadratic_table(options.seeds),
     }
 
 
@@ -304,17 +253,10 @@ Every ratio is the median of turns in which the contestants alternate; `benchmar
 
 ## Growth with the number of workers
 
-Rings; one averaging and, in a training, one gradient per worker and unit of time, {GRADIENTS} units. Averaging: vectors
-of 8970 entries in float64. Training: the digits, a multilayer perceptron of 8970 parameters, batch 8, float32.
+Rings; one averaging and one gradient per worker and unit of time, {GRADIENTS} units. The digits, a multilayer
+perceptron of 8970 parameters, batch 8, float32.
 
 {{growth}}
-
-## The effect of the momentum
-
-64-ring, the quadratic problem of `unlocked.gossip.quadratic`, 1000 gradient times; consensus distance of x as it lies
-in memory, averaged over the second half, relative to the baseline at rate 1. ± is half a 95 % interval over seeds.
-
-{{quadratic}}
 
 ## A wide-area link
 
@@ -328,4 +270,4 @@ faster gossip run.
 
 if __name__ == "__main__":
     threadpool_limits(1)
-    pages.write("gossip", TEXT, measure, seeds=20, link_seeds=3)
+    pages.write("gossip", TEXT, measure, link_seeds=3)

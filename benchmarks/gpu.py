@@ -85,10 +85,9 @@ def find_run(selection: str, precision: str, options: argparse.Namespace) -> Run
 
 def draw_images(run: Run, is_tiny: bool) -> Dataset:
     """Return random images in the shape of a run's."""
-    assert run.data_set
-    shape = run.data_set.shape
-    count = 256 if is_tiny else min(run.data_set.images, MOST_PIXELS // shape["size"] ** 2)
-    tested = 16 if is_tiny else min(run.data_set.test_images, count)
+    shape = run.data.shape
+    count = 256 if is_tiny else min(run.data.images, MOST_PIXELS // shape["size"] ** 2)
+    tested = 16 if is_tiny else min(run.data.test_images, count)
     train, test = (pages.noise(images, shape["size"], shape["channels"], 4) for images in (count, tested))
     return replace(train, test=test.train, classes=shape["classes"]).to(run.device)
 

@@ -111,7 +111,7 @@ def run_of(
         model=acid.Network(name=network),
         workers=settings.pop("workers", PAIR),
         optim=acid.LargeBatch(lr=0.02, batch_size=BATCH, epochs=epochs),
-        evaluation=acid.Evaluation(points=1, workers="never"),
+        evaluation=acid.WorkerEvaluation(points=1, workers="never"),
         **settings,
     )
 

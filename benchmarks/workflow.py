@@ -8,8 +8,6 @@ Everything is built in temporary folders. The machine must be idle: all CPU time
 """
 
 import argparse
-import json
-import math
 import subprocess
 import sys
 import tempfile
@@ -19,7 +17,10 @@ from pathlib import Path
 
 import psutil
 
-SIDE = 50  # trivial jobs are a grid of this many rates, by as many seeds as it takes
+SHEET = """\
+cells,seeds,data.name,data.train_limit,data.test_limit,model.name,optim.batch_size,optim.epochs,evaluation.points
+acid_table_4 method=baseline graph=ring workers=4,{seeds},digits,32,8,mlp,8,1,1
+"""
 
 
 def count_cpu_seconds() -> float:
@@ -28,12 +29,10 @@ def count_cpu_seconds() -> float:
     return times.user + times.nice + times.system
 
 
-def ask_for_trivial_jobs(count: int) -> list[str]:
-    """Return Snakemake's arguments for `count` runs in which four workers average for a moment."""
-    grid = "study: averaging, method: baseline, workers: 4, quadratic.horizon: 20, evaluation.points: 4"
-    grid += f", rate: {[1 + k / 100 for k in range(SIDE)]}, seed: {list(range(math.ceil(count / SIDE)))}"
-    changes = [f"acid.items.gap_to_allreduce.needs=[{{grid: {{{grid}}}}}]"]
-    return ["acid_gap_to_allreduce", "--config", f"set={json.dumps(changes)}"]
+def ask_for_trivial_jobs(count: int, sheet: Path) -> list[str]:
+    """Write a sheet of `count` runs in which four workers compute a gradient each, and return Snakemake's arguments."""
+    sheet.write_text(SHEET.format(seeds=" ".join(map(str, range(count)))))
+    return ["acid_table_4", "--config", f"scale={sheet}"]
 
 
 def measure(checkout: Path, cores: int, arguments: list[str]) -> dict[str, float]:
@@ -59,8 +58,9 @@ if __name__ == "__main__":
     parser.add_argument("--cores", type=int, default=2, help="default: 2")
     parser.add_argument("--jobs", type=int, help="number of trivial trainings")
     options = parser.parse_args()
-    words = ask_for_trivial_jobs(options.jobs) if options.jobs else []
-    results = [measure(checkout.resolve(), options.cores, words) for checkout in options.checkouts]
+    with tempfile.TemporaryDirectory() as scratch:
+        words = ask_for_trivial_jobs(options.jobs, Path(scratch, "trivial.csv")) if options.jobs else []
+        results = [measure(checkout.resolve(), options.cores, words) for checkout in options.checkouts]
     for checkout, took in zip(options.checkouts, results, strict=True):
         print(
             f"{checkout}: {took['wall']:.0f} s ({took['wall'] / results[0]['wall']:.2f} of the first), "

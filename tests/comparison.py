@@ -12,10 +12,13 @@ from unlocked.papers.run import Run
 from unlocked.store import integrity, record
 from unlocked.store.record import Record
 from unlocked.training import runner
+from unlocked.training.recorder import Stop
 
 
 class StopAfter:
     """A stop flag, as set by signals in a real run, that requests a stop after it has been read `reads` times."""
+
+    deadline = None
 
     def __init__(self, reads: int) -> None:
         self.left = reads
@@ -28,7 +31,7 @@ class StopAfter:
 
 def train_here(run: Run, results: Path, data: Any, stop: Any = None) -> Record:
     """Train a run on data that is already loaded, and return its record."""
-    runner.train_one(run, results, data, (), stop)
+    runner.train_one(run, results, data, (), stop or Stop())
     return record.load(integrity.folder_of(results, run))
 
 

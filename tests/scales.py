@@ -7,7 +7,7 @@ import pandas as pd
 from unlocked.papers import PAPERS
 from unlocked.planning import config, sheet
 from unlocked.planning.plan import Plan
-from unlocked.settings import list_dotted_names
+from unlocked.settings import flatten, list_dotted_names
 
 read_plan = functools.cache(Plan)  # do not change them
 
@@ -40,3 +40,9 @@ def make_quick_run(paper, settings, defaults=None):
     kind = PAPERS[paper].kind_of(base | settings)
     fitting = {key: value for key, value in base.items() if key in list_dotted_names(kind)}
     return config.build_run_dropping_unused(kind, fitting | settings, settings)[0]
+
+
+def run_from(values):
+    """Make a run from nested or dotted settings, which include the key `paper`."""
+    flat = flatten(values)
+    return config.build_run(PAPERS[flat.pop("paper")].kind_of(flat), flat)

@@ -17,6 +17,7 @@ from torch.nn.functional import cross_entropy
 from torch.nn.utils import parameters_to_vector, vector_to_parameters
 
 from comparison import assert_same_record
+from scales import run_from
 from unlocked import cli, plugin_code, plugins, registry
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, guesses
@@ -423,7 +424,7 @@ def test_generated_blocks_and_guesses_equal_plain_torch(seed, data_of):
 
     blocks.register("own")(build)
     guesses.register(guesses.Guess("own", function=function, takes_block=True, trains_heads=True))
-    run = config.run_from(FORWARD | {"target": ("global", "local")[seed // 2]})
+    run = run_from(FORWARD | {"target": ("global", "local")[seed // 2]})
     training = runner.build_training(run, data_of(run))
     net = copy.deepcopy(training.net)
     torch.manual_seed(0)
@@ -493,7 +494,7 @@ def test_what_a_lazily_imported_helper_remembers_starts_anew():
     code = "lazy from helper import squash\nguesses.register(guesses.Guess('own', function=lambda g: squash(g)))"
     Path("mine.py").write_text(HEAD + code)
     plugins.load_plugins("mine.py")
-    run = config.run_from(FORWARD | {"model.name": "resnet18_2", "model.width": 0.0625})
+    run = run_from(FORWARD | {"model.name": "resnet18_2", "model.width": 0.0625})
     for place in ("first", "second"):
         runner.train([run], Path(place))
     assert_same_record(*(record.load(integrity.folder_of(Path(place), run)) for place in ("first", "second")))
@@ -504,7 +505,7 @@ def test_what_a_plugin_remembers_starts_anew_and_is_in_the_checkpoint(forget):
         if is_new_process:
             forget()
             plugins.load_plugins("mine.py")
-        runs = [config.run_from(FORWARD | own) for own in changes]
+        runs = [run_from(FORWARD | own) for own in changes]
         runner.train(runs, Path(place))
         return integrity.folder_of(Path(place), runs[-1])
 

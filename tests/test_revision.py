@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from scales import run_from
 from unlocked import revision
 from unlocked._utils.paths import PACKAGE
-from unlocked.planning import config
 from unlocked.training import runner
 
 SHORT = {"data.name": "digits", "data.train_limit": 32, "optim.batch_size": 8, "optim.epochs": 1}
@@ -25,7 +25,7 @@ def name_codes():
     revision.loaded_sources.cache_clear()
     revision.find_edits.cache_clear()
     revision.list_imported.cache_clear()
-    return {name: config.run_from(settings | SHORT).code for name, settings in RUNS.items()}
+    return {name: run_from(settings | SHORT).code for name, settings in RUNS.items()}
 
 
 def release():
@@ -88,7 +88,7 @@ def test_an_update_keeps_the_results_of_a_user_who_has_edits(package):
 
 def test_a_new_revision_trains_only_its_runs_again(results, monkeypatch):
     def train():
-        runs = {name: config.run_from(settings | SHORT) for name, settings in RUNS.items()}
+        runs = {name: run_from(settings | SHORT) for name, settings in RUNS.items()}
         trained = runner.train([*runs.values()], results)
         return [name for name, run in runs.items() if run.id in trained]
 
@@ -101,7 +101,7 @@ def test_a_new_revision_trains_only_its_runs_again(results, monkeypatch):
 @pytest.mark.parametrize("name", RUNS)
 def test_all_code_that_a_training_executes_is_watched(name, monkeypatch):
     monkeypatch.setattr("torch.nn.modules.module._global_module_registration_hooks", {})  # of other tests' nets
-    run = config.run_from(RUNS[name] | SHORT)
+    run = run_from(RUNS[name] | SHORT)
     data = runner.load_data(runner.data_key(run))
     executed = set()
     sys.setprofile(lambda frame, *_: executed.add(frame.f_code.co_filename))

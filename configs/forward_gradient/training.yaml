@@ -1,5 +1,4 @@
 # Forward gradients: the settings of a run as in the paper (CIFAR-10). Scales and items change single values.
-study: training
 auxiliary: cnn
 target: global
 guess: local

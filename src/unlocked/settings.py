@@ -193,10 +193,10 @@ _SPECS: dict[type, tuple[Spec, ...]] = {}
 
 
 def list_specs(cls: type[Settings]) -> tuple[Spec, ...]:
-    """Return the declarations of a class's fields, in order."""
+    """Return the declarations of a class's fields, in order. A field that is not compared is no setting."""
     if cls not in _SPECS:
         hints = typing.get_type_hints(cls)
-        _SPECS[cls] = tuple(_read_spec(field, hints[field.name]) for field in dataclasses.fields(cls))
+        _SPECS[cls] = tuple(_read_spec(field, hints[field.name]) for field in dataclasses.fields(cls) if field.compare)
     return _SPECS[cls]
 
 

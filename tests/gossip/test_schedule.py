@@ -6,8 +6,10 @@ from typing import Any
 import networkx as nx
 import numpy as np
 import pytest
+import torch
 from hypothesis import given
 from hypothesis import strategies as st
+from quadratic import Quadratic, build_engine, draw_events, follow
 
 from unlocked.errors import SettingError
 from unlocked.gossip import schedule as schedules
@@ -184,11 +186,15 @@ def test_neighbours_in_turn(name, workers):
         assert partners[len(turn) :] == partners[: -len(turn)]
 
 
-def test_the_regular_schedule_keeps_workers_closer(tiny_run, trained):
-    noise = {"study": "quadratic", "workers": 16, "pairing": "availability", "quadratic.horizon": 200}
-    noise |= {"clock.law": "gamma", "clock.variation": 0.1, "optim.momentum": 0.0, "evaluation.points": 40}
-    runs = (tiny_run(noise, **more) for more in ({}, {"fixed_count": True}, {"fixed_count": True, "in_turn": True}))
-    poisson, fixed, regular = (trained(run).series("consensus_distance")["value"].mean() for run in runs)
+def test_the_regular_schedule_keeps_workers_closer():
+    def measure_distance(**options):
+        events = draw_events(16, 200, pairing="availability", clock=Clock(law="gamma", variation=0.1), **options)
+        engine = build_engine(torch.zeros(16, 50).double(), events, momentum=0.0)
+        measured = follow(engine, events, Quadratic(16, 50, seed=0), 40)
+        return np.mean([metrics["consensus_distance"] for *_, metrics in measured])
+
+    poisson, fixed = measure_distance(), measure_distance(fixed_count=True)
+    regular = measure_distance(fixed_count=True, in_turn=True)
     assert regular < fixed < poisson
     assert regular < 0.6 * poisson
 

@@ -47,10 +47,10 @@ def test_engine_is_replay(tiny_run: Any, train_of: Any, sgd_momentum: float, met
     nothing = np.empty(0, np.int64)
     for k, (kind, t, i, j) in enumerate(zip(events.kind, events.time, events.i, events.j, strict=True)):
         if kind == GRADIENT:
-            engine.execute(events, np.array([k]), nothing, training.source)
+            engine.execute(events, np.array([k]), nothing, training.networks)
             replayed.append(("gradient", t, i, engine.m[i].clone()))
         else:
-            engine.execute(events, nothing, np.array([k]), training.source)
+            engine.execute(events, nothing, np.array([k]), training.networks)
             replayed.append(("communication", t, i, int(j)))
     x, x_tilde = replay(replayed, start, engine.constants, run.optim.lr, gossip.get_dynamics(run))
     assert (x - start).abs().max() > 1e-2
@@ -148,14 +148,13 @@ def test_precision_is_part_of_what_a_run_is(tiny_run: Any) -> None:
 
 
 def test_strength_is_a_factor_on_chi1(tiny_run: Any, train_of: Any) -> None:
-    """The momentum's `strength` multiplies chi1 in trainings and in both studies.
+    """The momentum's `strength` multiplies chi1.
 
     A weaker momentum mixes more and averages the auxiliary variable less.
     """
-    for study in ("training", "averaging", "quadratic"):
-        run = tiny_run(study=study, strength=0.25, workers=8)
-        chi1, chi2 = topology.chi(topology.build("ring", 8))
-        assert train_of(run).engine.constants == momentum.Constants.accelerated(0.25 * chi1, chi2)
+    run = tiny_run(strength=0.25, workers=8)
+    chi1, chi2 = topology.chi(topology.build("ring", 8))
+    assert train_of(run).engine.constants == momentum.Constants.accelerated(0.25 * chi1, chi2)
 
 
 @pytest.mark.usefixtures("double")
@@ -303,8 +302,6 @@ RESUMED = {
     "start": {"gradient_read": "start", "method": "baseline"},
     "batch_norm": {"batch_norm": "average", **SMALL_RESNET},
     "allreduce": {"method": "allreduce", "optim.epochs": 6},
-    "quadratic": {"study": "quadratic", "quadratic.horizon": 20.0, "workers": 8},
-    "averaging": {"study": "averaging", "quadratic.horizon": 20.0, "workers": 8},
 }
 
 

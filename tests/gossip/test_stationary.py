@@ -1,12 +1,12 @@
 """Tests the stationary second moments against a calculation with all workers together and against the simulator."""
 
 import math
-from typing import Any
 
 import networkx as nx
 import numpy as np
 import pytest
-from trainings import history
+import torch
+from quadratic import Quadratic, build_engine, draw_events, follow
 
 from unlocked.errors import SettingError
 from unlocked.gossip import stationary, topology
@@ -92,27 +92,30 @@ def test_elsewhere_they_are_near(name: str) -> None:
     assert abs(found / exact - 1) > 1e-6
 
 
-WITHOUT = {"optim.lr": 0.05, "optim.momentum": 0.0}
+WITHOUT = {"lr": 0.05, "momentum": 0.0}
 CASES = [
-    {"optim.lr": 0.005, "strength": 1.0},
-    pytest.param(WITHOUT | {"method": "baseline"}, marks=pytest.mark.long),
+    {"lr": 0.005, "momentum": 0.9, "strength": 1.0},
+    pytest.param(WITHOUT | {"strength": None}, marks=pytest.mark.long),
     pytest.param(WITHOUT | {"strength": 0.1}, marks=pytest.mark.long),
 ]
 
 
-@pytest.mark.parametrize("changes", CASES)
-def test_the_simulator_agrees(tiny_run: Any, train_of: Any, changes: dict[str, Any]) -> None:
+@pytest.mark.parametrize("case", CASES)
+def test_the_simulator_agrees(case):
     """Consensus distance and loss difference, summed over all 50 directions, agree with their means over a long run."""
-    long = {"quadratic.horizon": 3000.0, "evaluation.points": 300, "evaluation.disagreement": True}
-    training = train_of(run := tiny_run(changes | long, study="quadratic", workers=8))
-    late = [m.metrics for m in history(training) if m.virtual_time > 300]
-    curvatures = np.linspace(*stationary.CURVATURES, run.quadratic.dimension)
-    problems = [Problem(a, lr=run.optim.lr, momentum=run.optim.momentum) for a in curvatures]
-    spectrum = Spectrum.of(topology.build("ring", 8))
-    constants = training.engine.constants
-    distance, loss = stationary.compute_stationary_measures(spectrum, constants, problems)
-    assert np.mean([m["consensus_distance"] for m in late]) == pytest.approx(distance, rel=0.05)
-    assert np.mean([m["loss_difference"] for m in late]) == pytest.approx(loss, rel=0.05)
+    events = draw_events(8, 3000)
+    engine = build_engine(torch.zeros(8, 50).double(), events, **case)
+    source = Quadratic(8, 50, seed=0)
+    late = []
+    for time, mean, metrics in follow(engine, events, source, 300):
+        offsets = torch.stack([engine.now(worker, time)[0] for worker in range(8)]) - mean
+        if time > 300:
+            late.append([metrics["consensus_distance"], float((source.a * offsets.square()).sum(1).mean() / 2)])
+    problems = [Problem(a, lr=case["lr"], momentum=case["momentum"]) for a in source.a.tolist()]
+    expected = stationary.compute_stationary_measures(
+        Spectrum.of(topology.build("ring", 8)), engine.constants, problems
+    )
+    assert np.mean(late, 0) == pytest.approx(expected, rel=0.05)
 
 
 def test_the_weakest_momentum_is_the_baseline() -> None:

@@ -35,7 +35,7 @@ def train_and_list_cards(run, results):
 
 @pytest.mark.parametrize(("paper", "settings"), CASES)
 def test_every_kind_of_run_stays_on_its_card(paper, settings, on_gpu, tiny_run, results):
-    """It pauses and goes on. A run without a network uses no card."""
+    """It pauses and goes on."""
     if (settings.get("engine"), settings.get("method")) == ("processes", "allreduce"):
         pytest.skip("DistributedDataParallel compares numbers that it reads from the card")
     card = 0 if "runtime.precision" in settings else 1
@@ -43,9 +43,9 @@ def test_every_kind_of_run_stays_on_its_card(paper, settings, on_gpu, tiny_run, 
     run = tiny_run(settings) if paper == "acid" else tiny(**settings)
     outcome, used = on_gpu(train_and_list_cards, run, results)
     assert (outcome["summary"]["status"], outcome["faults"]) == ("completed", 0)
-    assert outcome["summary"]["provenance"]["resumed"] == (1 if run.get("optim.epochs") else 0)
+    assert outcome["summary"]["provenance"]["resumed"] == 1
     assert not outcome["summary"]["counts"].get("deaths")
-    assert used == ([card] if run.network else [])
+    assert used == [card]
 
 
 def train_one_stage(run, results):

@@ -49,7 +49,7 @@ class BlackFiles(StreamedSplit):
 
 def invent_data(run):
     """Return a data set of the shape and memory of a run's."""
-    data = run.data_set
+    data = run.data
     shape = data.shape
     scale = (0.5,) * shape["channels"]
 
@@ -72,7 +72,7 @@ def pause_and_finish(run, results, invents_data=True):
         for leg in (paused, run):
             runner.check_machine(leg)
             data = invent_data(run) if invents_data else runner.load_data(runner.data_key(run))
-            runner.train_one(leg, results, data, (), None)
+            runner.train_one(leg, results, data, (), runner.Stop())
             del data
     [summary] = results.rglob("summary.json")
     return {

@@ -29,11 +29,6 @@ SHIPPED = config.ROOT / "paper_figures"
 # have differed by less than 2e-5 and cosines by up to 0.07. Accuracies are left out, because they jump if rounding
 # flips an image.
 TOLERANCES = {"loss$": 1e-3, "^learning_rate$": 1e-6, "^consensus_distance": 1e-2, "^(estimate_)?cosine$": 0.15}
-# Runs without a network, which share no settings with the others.
-STUDIES = {
-    "averaging": {"paper": "acid", "study": "averaging", "method": "acid", "workers": 8, "quadratic.horizon": 10},
-    "quadratic": {"paper": "acid", "study": "quadratic", "method": "acid", "workers": 8, "quadratic.horizon": 20},
-}
 
 
 def read_pins(name):
@@ -61,12 +56,11 @@ def describe_numbers():
 
 def list_trainings():
     """Return the settings of the golden trainings by their names."""
-    trainings = {
+    return {
         name: {"paper": paper, **flatten(group["shared"]), **changes}
         for paper, group in config.read_yaml(HERE / "trainings.yaml").items()
         for name, changes in group["trainings"].items()
     }
-    return trainings | STUDIES
 
 
 def find_tolerance(metric):
@@ -84,7 +78,8 @@ def find_changed_metrics(measured, pinned):
 
 
 def build_run(name):
-    return config.run_from(list_trainings()[name] | {"runtime.wandb": "disabled"})
+    settings = list_trainings()[name] | {"runtime.wandb": "disabled"}
+    return config.build_stored_run({}, settings, HERE)[0]
 
 
 def train_golden(name):

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
+from scales import run_from
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
@@ -44,7 +45,7 @@ def test_later_places_win(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_papers_settings() -> None:
     """training.yaml holds the published CIFAR-10 settings of A²CiD²."""
-    run: Any = config.run_from({"paper": "acid", **config.read_yaml(config.CONFIGS / "acid" / "training.yaml")})
+    run: Any = run_from({"paper": "acid", **config.read_yaml(config.CONFIGS / "acid" / "training.yaml")})
     optim = run.optim
     assert (run.data.name, run.model.name, run.model.width) == ("cifar10", "resnet18", 1.0)
     assert (optim.epochs, optim.batch_size, optim.lr, optim.momentum) == (300, 128, 0.1, 0.9)
@@ -79,19 +80,14 @@ def test_every_setting_is_checked(kind: type[Run]) -> None:
 FORWARD: dict[str, Any] = {"paper": "forward_gradient"}
 SCARCE: dict[str, Any] = {"data.name": "digits", "data.train_limit": 32}
 REFUSED: list[tuple[dict[str, Any], list[str]]] = [
-    ({"paper": "third"}, ["paper = 'third'", "acid"]),
     ({"method": "magic"}, ["method = 'magic'", "allreduce, baseline, acid"]),
-    ({"study": "magic"}, ["study = 'magic'", "quadratic"]),
     ({"engine": "magic"}, ["engine = 'magic'", "virtual, processes"]),
-    ({"study": "averaging", "engine": "processes"}, ["engine = 'processes'", "virtual"]),
-    ({"study": "averaging", "method": "allreduce"}, ["method = 'allreduce'", "baseline, acid"]),
     ({"clock.slow_workers": 65}, ["slow_workers = 65", "64 workers"]),
     ({"engine": "processes", "clock.slow_workers": 65}, ["slow_workers = 65", "64 workers"]),
     ({"clock.variation": 0.9}, ["clock.variation = 0.9", "gamma"]),
     ({"clock.slow_factor": 9}, ["clock.slow_factor = 9", "slow_workers"]),
     ({"clock.latency": 0.1}, ["clock.latency = 0.1", "availability"]),
     ({"clock.bandwidth": 1e6}, ["clock.bandwidth = 1000000", "availability"]),
-    ({"study": "averaging", "clock.latency": 0.1}, ["clock.latency = 0.1"]),
     ({"data.concentration": 9}, ["data.concentration = 9", "dirichlet"]),
     ({"model.width": 0.001}, ["model.width = 0.001", "channels"]),
     ({"optim.milestones": [0.7, 0.5]}, ["optim.milestones", "grow"]),
@@ -106,7 +102,6 @@ REFUSED: list[tuple[dict[str, Any], list[str]]] = [
     # settings that the kind of run does not have
     ({"method": "allreduce", "graph": "star"}, ["graph = 'star'", "AllReduce"]),
     ({"method": "baseline", "dynamics": "released"}, ["dynamics = 'released'", "Baseline"]),
-    ({"study": "averaging", "data.name": "digits"}, ["data.name = 'digits'", "AveragingAcid"]),
     ({"quadratic.dimension": 3}, ["quadratic.dimension = 3", "Acid"]),
     ({"engine": "processes", "pairing": "availability"}, ["pairing = 'availability'", "ProcessAcid"]),
     (FORWARD | {"target": "global", "guess": "global", "space": "weight"}, ["space = 'weight'", "Backpropagation"]),
@@ -115,9 +110,6 @@ REFUSED: list[tuple[dict[str, Any], list[str]]] = [
     (FORWARD | {"target": "local", "guess": "global"}, ["guess = 'global'", "global"]),
     (FORWARD | {"target": "magic"}, ["target = 'magic'", "local"]),
     (FORWARD | {"guess": "magic"}, ["guess = 'magic'", "ntk"]),
-    (FORWARD | {"study": "magic"}, ["study = 'magic'", "estimator_error"]),
-    (FORWARD | {"study": "auxiliary_cost"}, ["study = 'auxiliary_cost'", "removed"]),
-    ({"study": "sharpness"}, ["study = 'sharpness'", "removed"]),
     (FORWARD | {"optim.batch_size": 33, **SCARCE}, ["optim.batch_size = 33", "32"]),
     (FORWARD | {"optim.batch_size": 8, "measure.batch_size": 17, **SCARCE}, ["measure.batches = 2", "34 images of 32"]),
     (FORWARD | {"mode": "forward_mode", "runtime.precision": "bfloat16"}, ["runtime.precision = 'bfloat16'"]),
@@ -128,7 +120,7 @@ REFUSED: list[tuple[dict[str, Any], list[str]]] = [
 def test_what_cannot_work_is_refused(settings: dict[str, Any], words: list[str]) -> None:
     """Impossible settings give a one-line error with the setting, its value and, where it helps, what is allowed."""
     with pytest.raises(SettingError) as caught:
-        config.run_from({"paper": "acid", **settings})
+        run_from({"paper": "acid", **settings})
     one_line(caught, *words)
 
 
@@ -204,7 +196,6 @@ BESIDE = {
     "clock.bandwidth": {"pairing": "availability"},
     "per_block": {"space": "weight"},
 }
-FIXED = {"clock.latency", "clock.bandwidth"}  # without effect in studies, where averaging takes no time
 
 
 def others(spec: Spec) -> Iterator[Any]:
@@ -234,7 +225,7 @@ def test_every_setting_but_the_runtime_is_in_the_id(kind: type[Run]) -> None:
                 changed.add(build(kind, nest({**beside, name: value})).id)
             except SettingError:
                 continue
-        is_fixed = len(spec.rule.allowed() or ()) == 1 or (name in FIXED and "quadratic.dimension" in declared)
+        is_fixed = len(spec.rule.allowed() or ()) == 1
         is_fixed |= name == "options" and kind.paper == "forward_gradient"  # no built-in guess or target has any
         is_how = name.startswith("runtime.") and name != "runtime.precision"
         assert bool(changed - {plain}) != (is_fixed or is_how), name
@@ -262,7 +253,6 @@ def test_ids_can_be_read(tiny_run: Any) -> None:
         "baseline-complete-n4-r1-s0": {"method": "baseline", "graph": "complete"},
         "allreduce-n4-s0": {"method": "allreduce"},
         "processes-allreduce-n4-s0": {"method": "allreduce", "engine": "processes"},
-        "averaging-acid-ring-n4-r1-s0": {"study": "averaging"},
         "acid-ring-n4-r1-c0.25-clip1-s0": {"strength": 0.25, "optim.clip": 1},
     }
     for stem, point in stems.items():
@@ -279,7 +269,7 @@ def test_what_leaves_the_id(tiny_run: Any) -> None:
     assert run.hash[:8] == run.id[-8:]
     for space in ("weight", "activity"):
         settings = FORWARD | {"guess": "random", "target": "global", "space": space}
-        assert config.run_from(settings) == config.run_from({**settings, "averaged": space == "weight"})
+        assert run_from(settings) == run_from({**settings, "averaged": space == "weight"})
 
 
 @dataclass(frozen=True)
@@ -311,7 +301,6 @@ def test_the_budget(tiny_run: Any) -> None:
     assert tiny_run({"optim.epochs": 3, "workers": 64}).total_gradients == 537 // 64 * 64
     assert tiny_run({"data.train_limit": 100, "optim.epochs": 2}).total_gradients == 24
     assert tiny_run({"data.train_limit": 10_000}).data.images == 1437
-    assert tiny_run({"study": "averaging"}).total_gradients == 0
 
 
 @pytest.mark.parametrize(("typed", "meant"), [("5e-2", 0.05), ("1E3", 1000.0), (".5e1", 5.0), ("-1e-3", None)])

@@ -3,8 +3,9 @@
 import pytest
 
 from planning.test_gpus import describe_two_gpus
+from scales import run_from
 from unlocked.errors import SettingError
-from unlocked.planning import config, resources
+from unlocked.planning import resources
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table
 from unlocked.report.runs_table import read_runs
@@ -27,9 +28,9 @@ def test_memory_is_checked_where_the_workers_are(monkeypatch):
     monkeypatch.setattr(resources, "measure_main_memory", lambda: 4 * 10**9)
     describe_two_gpus(monkeypatch)
     for fitting in ({"workers": 64}, {"workers": 512, "method": "allreduce"}):
-        runner.check_machine(config.run_from({"paper": "acid", **fitting, **ON_GPU}))
+        runner.check_machine(run_from({"paper": "acid", **fitting, **ON_GPU}))
     with pytest.raises(SettingError, match="of GPU memory"):
-        runner.check_machine(config.run_from({"paper": "acid", "workers": 512, **ON_GPU}))
+        runner.check_machine(run_from({"paper": "acid", "workers": 512, **ON_GPU}))
 
 
 def test_trainings_at_the_same_time_take_different_cards(tiny_run, tmp_path, monkeypatch):

@@ -13,11 +13,12 @@ import yaml
 from hypothesis import HealthCheck, event, given, settings
 from hypothesis import strategies as st
 
+from scales import run_from
 from unlocked import cli
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
-from unlocked.planning import config, resources
+from unlocked.planning import resources
 from unlocked.planning.plan import Plan
 from unlocked.planning.sheet import About, Overrides
 from unlocked.settings import Settings, Spec, list_dotted_names, list_fields, list_specs
@@ -26,7 +27,6 @@ from unlocked.training import runner
 
 KINDS = [kind for paper in PAPERS.values() for kind in paper.kinds]
 FORWARD = {"paper": "forward_gradient"}
-QUADRATIC = {"study": "quadratic"}
 
 
 def numbers(cls: type[Settings]) -> Iterator[tuple[str, Spec]]:
@@ -57,7 +57,6 @@ REFUSED: list[dict[str, Any]] = [  # out of range, invalid, or more than the mac
     {"runtime.checkpoint_minutes": math.inf},
     {"scale": "../../x"},
     {"scale": "x" * 300},
-    QUADRATIC | {"quadratic.horizon": 1e9},
     FORWARD | {"model.width": 64, "optim.batch_size": 1024},
 ]
 
@@ -72,8 +71,7 @@ def test_what_cannot_be_is_one_line(
     """
     monkeypatch.setattr(resources, "measure_main_memory", lambda: 8 * 10**9)
     small = {"workers": 4, "data.name": "digits", "model.name": "mlp", "optim.batch_size": 8}
-    start = {} if "study" in asked else small
-    values = asked if "paper" in asked else start | {"paper": "acid"} | asked
+    values = asked if "paper" in asked else small | {"paper": "acid"} | asked
     path = tmp_path / "run.yaml"
     path.write_text(yaml.safe_dump(values))
     assert cli.main(["train", str(path), "--results", str(tmp_path / "results")]) == 2
@@ -100,7 +98,7 @@ def test_what_is_allowed_is_trained(
     """A run with settings at the end of their range is trained; it completes or diverges, and leaves a record."""
     run = tiny_run(asked | {"optim.epochs": 0.1})
     runner.check_machine(run)
-    runner.train_one(run, results, data_of(run), (), None)
+    runner.train_one(run, results, data_of(run), (), runner.Stop())
     made = record.load(integrity.folder_of(results, run))
     assert made.summary["status"] in ("completed", "diverged")
     assert made.summary["counts"]["gradients"] > 0
@@ -137,7 +135,7 @@ def runs(draw: st.DrawFn) -> dict[str, Any]:
     """Draw a kind of run and values for some of its settings."""
     kind = draw(st.sampled_from(KINDS))
     known = dict(list_fields(kind))
-    own = {name: spec.default for name, spec in known.items() if name in ("study", "engine", "method")}
+    own = {name: spec.default for name, spec in known.items() if name in ("engine", "method")}
     own |= {
         name: known[name].default for name in ("target", "guess") if kind.paper == "forward_gradient" and name in known
     }
@@ -149,11 +147,11 @@ def runs(draw: st.DrawFn) -> dict[str, Any]:
 @given(runs())
 def test_any_settings_are_a_run_with_its_cost_or_one_line(asked: dict[str, Any]) -> None:
     try:
-        run = config.run_from(asked)
+        run = run_from(asked)
         assert run.id.endswith(run.hash[:8])
         assert Path(run.id).name == run.id
         assert len(run.id) < 200
-        assert config.run_from(yaml.safe_load(yaml.safe_dump(run.settings()))).hash == run.hash
+        assert run_from(yaml.safe_load(yaml.safe_dump(run.settings()))).hash == run.hash
         cost = run.estimate()
         job = resources.estimate_job([run])
         assert 0 <= cost.seconds < math.inf

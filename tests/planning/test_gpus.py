@@ -1,6 +1,5 @@
 """Lists a small run of every kind for the tests on GPUs, and tests what is said about GPUs that torch cannot use."""
 
-import itertools
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,16 +14,11 @@ from unlocked.workflow import doctor
 SECOND = {"runtime.device": "cuda:1"}
 FEW = {"data.train_limit": 32, "data.test_limit": 16, "evaluation.points": 2, "evaluation.recalibration_batches": 1}
 RESNET = {"model.name": "resnet18", "model.width": 0.05}  # 3, 6, 13 and 26 channels: few weights are aligned
-STUDY = {"quadratic.horizon": 5}
 PROCESSES = {"engine": "processes", "workers": 2, "graph": "complete"}
 ACID = [
     FEW | RESNET | {"method": "acid", "evaluation.points": 1, "evaluation.workers": "never"},
     FEW | {"method": "baseline", "runtime.execution": "batched", "gradient_read": "start", "optim.clip": 1.0},
     FEW | {"method": "allreduce", "model.name": "conv", "data.augmentation": "crop_flip"},
-    *(
-        STUDY | {"study": study, "method": method}
-        for study, method in itertools.product(("averaging", "quadratic"), ("acid", "baseline"))
-    ),
 ]
 LONG_ACID = [
     FEW | {"method": "acid", "model.name": "conv", "runtime.execution": "batched", "evaluation.disagreement": 8},
@@ -49,7 +43,6 @@ LONG_FORWARD = [
     SMALL | {"guess": "local", "space": "weight", "averaged": False},
     SMALL | {"guess": "random", "mode": "forward_mode", "distribution": "rademacher"},
     SMALL | {"guess": "local", "runtime.precision": "bfloat16", "test_statistics": "recalibrate"},
-    SMALL | {"study": "estimator_error"},
 ]
 
 
@@ -74,12 +67,6 @@ def describe_two_gpus(monkeypatch):
     monkeypatch.setattr("torch.cuda.device_count", lambda: 2)
     monkeypatch.setattr("torch.cuda.get_device_capability", lambda _: (8, 0))
     monkeypatch.setattr("torch.cuda.get_device_properties", lambda _: SimpleNamespace(name="A100", total_memory=4e10))
-
-
-def test_a_run_without_a_network_needs_no_gpu(tiny_run, trained, monkeypatch):
-    """Its Slurm job has none."""
-    monkeypatch.setattr("torch.cuda.is_available", lambda: False)
-    assert trained(tiny_run(STUDY | SECOND | {"study": "quadratic"})).summary["status"] == "completed"
 
 
 def said_by_doctor():

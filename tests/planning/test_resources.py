@@ -34,10 +34,6 @@ EXCESS: list[tuple[dict[str, Any], str]] = [
     ({"engine": "processes", "workers": 100}, "B of memory"),
     ({"optim.epochs": 1e6}, "of memory"),
     ({"rate": 1e6}, "of memory"),
-    ({"study": "quadratic", "quadratic.dimension": 10_000_000, "workers": 64}, "B of memory"),
-    ({"study": "quadratic", "quadratic.horizon": 1e9}, "B of memory"),
-    ({"study": "averaging", "quadratic.horizon": 1e9, "rate": 1e-9}, "B of memory"),
-    ({"study": "averaging", "rate": 1e6}, "B of memory"),
     (RESNET | {"optim.epochs": 10_000}, "more than 30 days"),
     (RESNET | {"optim.epochs": 500, "evaluation.points": 100_000}, "more than 30 days"),
     (RESNET | {"evaluation.recalibration_batches": 100_000, "evaluation.points": 20}, "more than 30 days"),
@@ -123,12 +119,6 @@ def test_cores_and_gpus(tiny_run: Any, runtime: dict[str, Any], processes: bool,
     job = estimate_job([tiny_run({**runtime, **other})])
     assert (job.threads, job.gpu, job.tasks, job.task_gpus) == asked
     assert not processes or job.mem_mb > estimate_job([tiny_run(workers=8)]).mem_mb
-
-
-@pytest.mark.parametrize("study", ["averaging", "quadratic"])
-def test_runs_without_a_network_ask_for_no_gpu(tiny_run: Any, study: str) -> None:
-    job = estimate_job([tiny_run({"study": study, "runtime.device": "cuda"})])
-    assert (job.gpu, job.task_gpus) == (0, 0)
 
 
 def test_the_estimate_covers_the_decoding_of_images(tiny_run: Any) -> None:

@@ -10,13 +10,12 @@ import torch
 from safetensors.torch import load_file
 
 from flow import finish, snakemake
-from scales import read_plan
+from scales import read_plan, run_from
 from unlocked import cli
 from unlocked.analysis import curve_check
 from unlocked.items import style
 from unlocked.items.frames import Frames
 from unlocked.papers.forward_gradient import curve_distances, network, published_curves
-from unlocked.planning.config import run_from
 from unlocked.report import build
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store import integrity, record

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from unlocked import record as public
-from unlocked.errors import DataError
+from unlocked.errors import DataError, RemovedSettingError
 from unlocked.planning import config, migrations
 from unlocked.planning.plan import Plan
 from unlocked.report import runs_table, sources
@@ -18,7 +18,6 @@ from unlocked.store.migrations import FINAL_VALUES, read_stored_summary, summari
 from unlocked.training import runner
 
 STORED = Path(__file__).parents[1] / "stored"
-MEASURES_MORE = "estimator_error"  # than in 0.1.0, so that its record of then opens but is not valid
 FOLDERS = sorted(path.parent for path in STORED.rglob("summary.json"))
 
 
@@ -33,18 +32,18 @@ def test_records_open(folder: Path) -> None:
     assert one.run_id == one.run.id
     home = integrity.folder_of(folder.parents[2], one.run)
     assert record.load(home).summary == one.summary
-    assert integrity.matches_run(home, one.run) != (MEASURES_MORE in folder.name)
+    assert integrity.matches_run(home, one.run)
 
 
 def test_nothing_is_trained_again(tmp_path: Path) -> None:
     """Results of 0.1.0 are used as they are: no run is trained and no file is changed."""
     results = shutil.copytree(STORED / "0.1.0" / "results", tmp_path / "results")
     before = {path: path.read_bytes() for path in results.rglob("*") if path.is_file()}
-    runs = [record.load(path).run for path in FOLDERS if "0.1.0" in path.parts and MEASURES_MORE not in path.name]
-    assert runner.train([run for run in runs if run.get("study") != "auxiliary_cost"], results) == []  # it is gone
+    runs = [record.load(path).run for path in FOLDERS if "0.1.0" in path.parts]
+    assert runner.train([run for run in runs if run.trainer], results) == []
     assert {path: path.read_bytes() for path in results.rglob("*") if path.is_file()} == before
     table = public.load_all(results)
-    assert {name for name in table["run_id"] if MEASURES_MORE not in name} == {run.id for run in runs}
+    assert {*table["run_id"]} == {run.id for run in runs}
 
 
 def test_a_run_with_any_value_that_0_1_0_accepted_opens(tmp_path: Path) -> None:
@@ -77,27 +76,41 @@ def test_a_run_that_is_gone_opens(tmp_path: Path) -> None:
     assert (one.run_id, one.row()["clock.law"]) == (folder.name, "trace")
 
 
-def test_a_checkpoint_goes_on(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """A checkpoint of an early commit of 0.2.0 is continued.
+@pytest.mark.parametrize("name", ["quadratic-acid-ring-n4-r1-s0-44e40499", "estimator_error-b8-w0.125-s0-4fa21340"])
+def test_a_run_of_a_removed_kind_opens_and_is_not_trained(name):
+    [folder] = STORED.rglob(name)
+    one = public.load(folder)
+    assert (one.run_id, one.row()["study"]) == (name, name.partition("-")[0])
+    assert one.summary["metrics"].keys() <= {*one.history["metric"]}
+    with pytest.raises(RemovedSettingError, match="study"):
+        config.run_from_file(folder / "config.yaml")
 
-    One of 0.1.0 cannot be: one line says so, and the run restarts without it.
-    """
-    for release, resumed, words in (("844e00d", 1, "continues from its checkpoint"), ("0.1.0", 0, "only 0.1.0 can")):
-        results = shutil.copytree(STORED / release / "results", tmp_path / release)
-        settings = {"study": "quadratic", "workers": 4, "quadratic.dimension": 5, "quadratic.horizon": 25}
-        run = config.run_from({"paper": "acid", **settings, "evaluation.points": 4, "runtime.wandb": "disabled"})
-        assert runner.train([run], results) == [run.id]
-        assert record.load(integrity.folder_of(results, run)).summary["provenance"]["resumed"] == resumed
-        assert words in capfd.readouterr().err
+
+def test_a_checkpoint_without_a_format_goes_on(tmp_path):
+    results = shutil.copytree(STORED / "844e00d" / "results", tmp_path / "results")
+    [settings] = results.glob("*/*/acid-*/config.yaml")
+    run = config.run_from_file(settings, ["seed=1", "model.width=0.125"])
+    assert runner.train([run], results) == [run.id]
+    assert record.load(integrity.folder_of(results, run)).summary["provenance"]["resumed"] == 1
+
+
+def test_a_checkpoint_of_0_1_0_is_named_and_kept(tiny_run, trained, results, capfd):
+    run = tiny_run()
+    [stored] = (STORED / "0.1.0").rglob("*.partial")
+    folder = shutil.copytree(stored, integrity.folder_of(results, run).with_name(f"{run.slug()}-s0-ae0ad1e7.partial"))
+    assert trained(run).summary["provenance"]["resumed"] == 0
+    assert str(folder / "checkpoint.pt") in capfd.readouterr().err
+    assert (folder / "checkpoint.pt").is_file()
 
 
 def test_a_run_of_no_scale_goes_on(tmp_path: Path) -> None:
-    """The record and the checkpoint of f06cba4 are of a graph that no shipped scale has."""
+    """The checkpoint of f06cba4 names no settings, and is of a graph that no scale has."""
     results = shutil.copytree(STORED / "f06cba4" / "results", tmp_path / "results")
-    [settings] = results.rglob("config.yaml")
-    done, stopped = (config.run_from_file(settings, [f"seed={seed}"]) for seed in (0, 1))
-    assert runner.train([done, stopped], results) == [stopped.id]
-    assert record.load(integrity.folder_of(results, stopped)).summary["provenance"]["resumed"] == 1
+    [settings] = (STORED / "844e00d").glob("results/*/*/acid-*/config.yaml")
+    changes = ["seed=1", "graph=torus", "workers=9", "model.width=0.125", "optim.epochs=2"]
+    run = config.run_from_file(settings, changes, ["reuse=same_config"])
+    assert runner.train([run], results) == [run.id]
+    assert record.load(integrity.folder_of(results, run)).summary["provenance"]["resumed"] == 1
 
 
 def test_what_a_later_version_wrote_is_refused(tmp_path: Path) -> None:

@@ -257,13 +257,13 @@ def test_an_unfinished_record_says_so(results: Path, run: Run) -> None:
 def test_load_all_is_a_flat_table(tiny_run: MakeRun, results: Path) -> None:
     """`load_all` returns a row of settings, metrics and counts per finished record; unfinished ones are left out."""
     assert public.load_all(results).empty
-    runs = [tiny_run(seed=0), tiny_run(seed=1, rate=0.5), tiny_run(study="averaging")]
+    runs = [tiny_run(seed=0), tiny_run(seed=1, rate=0.5), tiny_run(method="allreduce")]
     folders = {run.id: write(run, results) for run in runs}
     shutil.copytree(folders[runs[0].id], record.partial_folder(folders[runs[0].id]))
     table = public.load_all(results).set_index("run_id")
     assert {name: Path(folder) for name, folder in table["folder"].items()} == folders
-    assert table.loc[[run.id for run in runs], "rate"].tolist() == [1.0, 0.5, 1.0]
-    assert table["optim.lr"].dropna().tolist() == [0.02, 0.02]  # the averaging study has no learning rate
+    assert table.loc[[run.id for run in runs[:2]], "rate"].tolist() == [1.0, 0.5]
+    assert table["graph"].dropna().tolist() == ["ring", "ring"]  # all-reduce has no graph
     assert set(table["loss"]) == {0.5}
     assert set(table["counts.gradients"]) == {10}
     assert not {"runtime.threads", "runtime"} & set(table)

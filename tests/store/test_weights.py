@@ -15,9 +15,9 @@ from torch import nn
 from torch.nn.utils import parametrizations
 
 from comparison import assert_same_record
+from scales import run_from
 from unlocked import registry
 from unlocked.errors import DataError, SettingError
-from unlocked.planning import config
 from unlocked.record import load_model
 from unlocked.store import integrity, record
 from unlocked.training import runner
@@ -128,7 +128,7 @@ def register():
 
 def make_run(kind, **settings):
     name = "my_blocks" if kind == "forward" else "mine"
-    return config.run_from(SHARED | KINDS[kind] | {"model.name": name} | settings)
+    return run_from(SHARED | KINDS[kind] | {"model.name": name} | settings)
 
 
 def train(run, results):

@@ -54,7 +54,7 @@ def tracked(tiny_run: MakeRun, data_of: Callable, tmp_path_factory: pytest.TempP
     """The record of a run that has an offline W&B run."""
     run = tiny_run({"runtime.wandb": "offline"})
     results = tmp_path_factory.mktemp("tracked")
-    runner.train_one(run, results, data_of(run), ["acid_table_4"], None)
+    runner.train_one(run, results, data_of(run), ["acid_table_4"], runner.Stop())
     return record.load(integrity.folder_of(results, run))
 
 
@@ -120,10 +120,10 @@ def test_log_and_finish(tiny_run: MakeRun, tmp_path: Path) -> None:
     """Scalars and sequences become rows; the summary has the last value of each scalar, or None if it is not finite."""
     data: Any = SimpleNamespace(name="digits", source="here", checksum="0", copies="", digest="1")
     run = tiny_run(seed=3)
-    made = recorder.Recorder(integrity.folder_of(tmp_path, run), run)
+    made = recorder.Recorder(integrity.folder_of(tmp_path, run), run, data)
     made.log(Measurement({"loss": 2, "accuracy": [0.1, 0.2]}, 0, 0.0, 0.0))
     made.log(Measurement({"loss": float("nan"), "norm": 1.5}, 10, 0.5, 3.0))
-    made.finish("diverged", {"gradients": 10}, data, "because")
+    made.finish("diverged", {"gradients": 10}, "because")
     one = record.load(made.folder)
     assert one.summary["metrics"] == {"loss": None, "norm": 1.5}
     assert (one.summary["status"], one.summary["reason"]) == ("diverged", "because")

@@ -9,14 +9,14 @@ import pytest
 import yaml
 
 import flow
+from scales import run_from
 from unlocked.errors import SettingError
 from unlocked.papers import PAPERS
-from unlocked.planning import config
 from unlocked.settings import list_dotted_names, list_fields
 
 SMALL = {"data.name": "digits", "data.train_limit": 64, "data.test_limit": 16, "model.width": 0.0625, "workers": 4}
 SMALL |= {"optim.batch_size": 8, "optim.epochs": 0.5, "evaluation.points": 1, "evaluation.recalibration_batches": 1}
-SMALL |= {"measure.batches": 1, "measure.batch_size": 8, "quadratic.horizon": 4, "runtime.wandb": "disabled"}
+SMALL |= {"measure.batches": 1, "measure.batch_size": 8, "runtime.wandb": "disabled"}
 SMALL |= {"runtime.force": True}  # for bfloat16 on any processor
 NETS = {"acid": {"model.name": "mlp"}, "forward_gradient": {"model.name": "resnet18_2"}}
 # What a choice may need beside it
@@ -55,13 +55,11 @@ CHOICES = list_choices()
 def build_run(paper, name, value):
     for kind, more in itertools.product(CHOICES[paper, name, value], ENABLING):
         defaults = {
-            key: spec.default
-            for key, spec in list_fields(kind)
-            if key in ("study", "engine", "method", "target", "guess")
+            key: spec.default for key, spec in list_fields(kind) if key in ("engine", "method", "target", "guess")
         }
         small = {key: entry for key, entry in (SMALL | NETS[paper]).items() if key in list_dotted_names(kind)}
         with suppress(SettingError):
-            return config.run_from({"paper": paper, **defaults, **small, **more, name: value})
+            return run_from({"paper": paper, **defaults, **small, **more, name: value})
     pytest.fail("no run takes this choice: add what it needs to ENABLING")
 
 

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,7 +12,7 @@ import torch
 
 from comparison import StopAfter, assert_same_record
 from unlocked.errors import DataError, Interrupted
-from unlocked.papers.base import Measurement
+from unlocked.papers.base import Measurement, Training
 from unlocked.papers.run import Run
 from unlocked.seeding import generator
 from unlocked.store import checkpoints, integrity, record
@@ -20,7 +21,7 @@ from unlocked.training import checkpoint, loop, pause
 from unlocked.training.recorder import Recorder
 
 
-class Walk:
+class Walk(Training):
     """A random walk with the interface of a training. At step `diverges` its position becomes infinite."""
 
     def __init__(self, spans: int = 3, steps: int = 40, diverges: int | None = None) -> None:
@@ -29,6 +30,8 @@ class Walk:
         self.diverges = diverges
         self.position = torch.zeros(2, dtype=torch.float64)
         self.done = 0
+
+    build_model = weights = None  # its runs keep no weights
 
     def length(self, span: int) -> int:
         return self.steps
@@ -61,29 +64,32 @@ class Walk:
 
 
 @pytest.fixture
-def walk(tiny_run: Callable[..., Run], results: Path) -> Callable[..., Record]:
+def walk(tiny_run: Callable[..., Run], data_of: Callable[[Run], Any], results: Path) -> Callable[..., Record]:
     """Return a function that runs a walk in the training loop and returns its record.
 
-    place: a folder below the results. code: the code fingerprint that its checkpoints store.
+    place: a folder below the results. code: the code fingerprint that its checkpoints store, and checksum: that of
+    their images.
     """
 
-    def go(training: Any, stop: Any = None, place: str = "", code: str = "c", **runtime: Any) -> Record:
+    def go(
+        training: Any, stop: Any = None, place: str = "", code: str = "c", checksum: str = "d", **runtime: Any
+    ) -> Record:
         run = tiny_run({f"runtime.{key}": value for key, value in runtime.items()})
-        recorder = Recorder(integrity.folder_of(results / place, run), run, stop=stop)
+        data = replace(data_of(run), checksum=checksum)
+        recorder = Recorder(integrity.folder_of(results / place, run), run, data, stop=stop)
         recorder.code = code
-        loop.run_loop(training, recorder, None)
+        loop.run_loop(training, recorder)
         return record.load(recorder.folder)
 
     return go
 
 
 def test_every_span_is_evaluated(walk: Callable[..., Record]) -> None:
-    """Metrics are measured before the first step and after every span; the record says that there are no data."""
+    """Metrics are measured before the first step and after every span."""
     one = walk(Walk())
     assert one.series("x")["step"].tolist() == one.series("both", 1)["step"].tolist() == [0, 40, 80, 120]
     assert one.summary["status"] == "completed"
     assert one.summary["counts"] == {"gradients": 120}
-    assert one.summary["provenance"]["data"]["name"] == "none"
 
 
 @pytest.mark.parametrize("reads", [0, 15, 39, 40, 41, 81, 121])
@@ -269,15 +275,11 @@ def test_a_checkpoint_of_other_code_is_not_continued(walk: Callable[..., Record]
     assert_same_record(anew, walk(Walk(), place="whole"))
 
 
-def test_a_checkpoint_of_other_images_is_not_continued(
-    walk: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_checkpoint_of_other_images_is_not_continued(walk: Callable[..., Record]) -> None:
     """A checkpoint stores the checksum of its data set, and is not used with other data."""
     with pytest.raises(Interrupted):
         walk(Walk(), StopAfter(4), "stopped")
-    told = checkpoint.Checkpoint
-    monkeypatch.setattr(loop, "Checkpoint", lambda training, recorder, _: told(training, recorder, "others"))
-    assert walk(Walk(), place="stopped").summary["provenance"]["resumed"] == 0
+    assert walk(Walk(), place="stopped", checksum="others").summary["provenance"]["resumed"] == 0
 
 
 @pytest.mark.parametrize(
@@ -289,7 +291,7 @@ def test_a_checkpoint_of_other_images_is_not_continued(
         (10, 2, 60 * 14.2, [0, 6, 12, 14, 15]),  # before the last, which might be cut short, and to pause
     ],
 )
-def test_checkpoints_come_as_often_as_asked(tiny_run, results, monkeypatch, spans, steps, deadline, saved_at):
+def test_checkpoints_come_as_often_as_asked(tiny_run, data_of, results, monkeypatch, spans, steps, deadline, saved_at):
     """A step takes a minute, and an evaluation seems to take 25 seconds."""
     training = Walk(spans, steps)
     saved = []
@@ -316,7 +318,7 @@ def test_checkpoints_come_as_often_as_asked(tiny_run, results, monkeypatch, span
     monkeypatch.setattr(checkpoint, "save_checkpoint", note)
     run = tiny_run({"runtime.checkpoint_minutes": 5.5})
     stop = SimpleNamespace(requested=None, deadline=deadline)
-    loop.run_loop(training, Recorder(integrity.folder_of(results, run), run, stop=stop), None)
+    loop.run_loop(training, Recorder(integrity.folder_of(results, run), run, data_of(run), stop=stop))
     assert saved == saved_at
 
 
@@ -333,11 +335,11 @@ def test_divergence_is_a_result(walk: Callable[..., Record], diverges: int) -> N
 @pytest.mark.parametrize(
     ("losses", "warnings", "since"), [([2.4, 2.0, 1.0], 0, 0), ([2.4, 2.5, 1.0], 1, 0), ([2.0, 2.4, 2.6, 3.6], 2, 2)]
 )
-def test_a_loss_above_that_of_guessing_is_told(tiny_run, results, capsys, losses, warnings, since):
-    recorder = Recorder(integrity.folder_of(results, tiny_run()), tiny_run())
+def test_a_loss_above_that_of_guessing_is_told(tiny_run, data_of, results, capsys, losses, warnings, since):
+    recorder = Recorder(integrity.folder_of(results, tiny_run()), tiny_run(), data_of(tiny_run()))
     for epoch, loss in enumerate(losses, 1):
         recorder.log(Measurement({"train_loss": loss}, epoch, epoch, epoch))
-    recorder.finish("completed", {"gradients": len(losses)}, None)
+    recorder.finish("completed", {"gradients": len(losses)})
     assert capsys.readouterr().out.count(" does not learn: ") == warnings
     told = f"the training loss (3.6) is above that of guessing (2.3) since epoch {since}"
     assert record.load(recorder.folder).summary.get("reason") == (told if since else None)

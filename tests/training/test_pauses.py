@@ -11,10 +11,11 @@ import pytest
 import torch
 
 from comparison import assert_same_record
+from scales import run_from
 from unlocked import cli, revision
 from unlocked.errors import DataError
 from unlocked.papers.acid.training import GossipTraining
-from unlocked.planning import config, shipped_files
+from unlocked.planning import shipped_files
 from unlocked.planning.plan import Plan
 from unlocked.record import load_model
 from unlocked.report import runs_table
@@ -45,7 +46,7 @@ KINDS = {
 
 
 def make_run(kind="gossip", **runtime):
-    return config.run_from(SHARED | KINDS[kind] | {f"runtime.{key}": value for key, value in runtime.items()})
+    return run_from(SHARED | KINDS[kind] | {f"runtime.{key}": value for key, value in runtime.items()})
 
 
 def train(results, kind="gossip", deadline=None, **runtime):

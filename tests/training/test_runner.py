@@ -152,10 +152,10 @@ def test_data_are_loaded_once_and_before_any_training(
     monkeypatch.setattr(runner, "load_data", loading)
     monkeypatch.setattr(runner, "train_one", training)
     small = {"data.test_limit": 50}
-    runs = [tiny_run(), tiny_run(small), tiny_run(seed=1), tiny_run(small, seed=1), tiny_run(study="averaging")]
-    done = [runs[k].id for k in (0, 2, 1, 3, 4)]
+    runs = [tiny_run(), tiny_run(small), tiny_run(seed=1), tiny_run(small, seed=1)]
+    done = [runs[k].id for k in (0, 2, 1, 3)]
     assert runner.train(runs, results) == done
-    assert happened == [None, 50, 100, *done[:2], 50, *done[2:4], None, done[4]]
+    assert happened == [50, 100, *done[:2], 50, *done[2:]]
 
 
 @pytest.mark.parametrize(("count", "device"), [(0, "cuda"), (1, "cuda:1")])

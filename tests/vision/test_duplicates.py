@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from scales import run_from
 from unlocked.errors import DataError
-from unlocked.planning.config import run_from
 from unlocked.store import integrity, record
 from unlocked.training import runner
 from unlocked.training.evaluation import evaluate_run

@@ -12,9 +12,10 @@ import pytest
 import torch
 from PIL import Image, ImageCms
 
+from scales import run_from
 from unlocked import cli
 from unlocked.errors import DataError
-from unlocked.planning.config import ROOT, run_from
+from unlocked.planning.config import ROOT
 from unlocked.vision.data import DATASETS, describe_local_copy, disk_cache, load, splits, viewer
 from unlocked.vision.data.registry import data_set
 from vision.test_data_images import pictures, served, write_image, write_parquet

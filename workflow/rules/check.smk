@@ -5,7 +5,7 @@ if IS_MAIN_SNAKEFILE:  # a workflow that imports this one may have a rule of thi
     rule check:
         """Train the start of a run at the paper's setting, draw it on the published curves, and fail if they differ."""
         input:
-            lambda w: [ancient(f"{CHECKED}/{name}.json") for name in {run.data_set.name for run in get_check().runs}],
+            lambda w: [ancient(f"{CHECKED}/{name}.json") for name in {run.data.name for run in get_check().runs}],
         log:
             errors=f"{RESULTS}/paper/logs/check.log",
             distances=DISTANCES,

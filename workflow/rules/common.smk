@@ -157,7 +157,7 @@ def get_run(wildcards):
 
 def list_data(wildcards):
     """Return the file of a run's data set, if it reads one."""
-    data = get_run(wildcards).data_set
+    data = get_run(wildcards).data
     return [ancient(f"{CHECKED}/{data.name}.json")] if data else []
 
 

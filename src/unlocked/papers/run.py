@@ -4,15 +4,14 @@ Each kind of run is a subclass of `Run`. It has only the settings that affect it
 names its trainer, forms its readable name, and estimates its cost.
 """
 
-import copy
 import functools
 import hashlib
 import json
 import math
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import KW_ONLY, dataclass, replace
-from typing import Any, ClassVar, Self
+from dataclasses import KW_ONLY, dataclass, field, replace
+from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from unlocked import registry, revision
 from unlocked._utils.console import say
@@ -33,6 +32,8 @@ COMPILING_SECONDS = 60  # of a step that is not in torch's cache: ResNet-18 take
 MOST = 1_000_000_000  # upper bound of integer settings without a narrower range
 DECODING = 6.0e-3  # seconds in which one core decodes and crops a JPEG of ImageNet's usual size, 500 × 375 (measured)
 WORTH_COMPILING = 1000  # gradients; in shorter runs, compiling takes longer than it saves
+FIXED_IN_HASH = {"study": "training"}  # a former setting, without which all stored runs would get other ids
+WORKSPACE = 2**24  # floats that cuBLAS and small tensors take on a GPU
 PROCESS_MB = 600  # memory of a process that has imported torch, and of its context on a GPU
 
 
@@ -50,12 +51,17 @@ class CostEstimate:
     spare_mb: int = 0
 
 
+def count_memory_mb(run: Run, floats: float) -> int:
+    """Return the memory of a run's processes with its images and so many floats."""
+    return PROCESS_MB * run.processes + round((4 * floats + run.data.bytes) / 2**20)
+
+
 @dataclass(frozen=True)
 class Runtime(Settings):
     """Runtime settings that all runs have.
 
     They are not part of a run's identity: the same run on another device has the same id. The only exception is the
-    precision of networks, because it changes all results.
+    precision, because it changes all results.
     """
 
     device: str = setting("cpu", "torch device: cpu, cuda, cuda:1, ...", pattern=r"cpu|cuda(:\d+)?")
@@ -74,6 +80,12 @@ class Runtime(Settings):
     )
     verify_data: bool = setting(True, "check the published checksums of downloaded data sets")
     force: bool = setting(False, "train runs even if they seem too large for this machine (time, memory, threads)")
+    precision: str = setting(
+        "float32",
+        "precision of the network's layers in training; bfloat16: autocast; bfloat16_backward: only the convolutions "
+        "and matrix products of backward passes, which stays closer to float32; both need hardware support",
+        names=PRECISIONS,
+    )
     _: KW_ONLY
     until: float | None = setting(
         None,
@@ -82,6 +94,7 @@ class Runtime(Settings):
         most=1e6,
         later=True,
     )
+    keep_weights: bool = setting(True, "keep the final model in the record; off at the scale `quick`", later=True)
 
     @property
     def kind(self) -> str:
@@ -90,21 +103,7 @@ class Runtime(Settings):
 
 
 @dataclass(frozen=True)
-class NetworkRuntime(Runtime):
-    """Runtime settings of runs with networks."""
-
-    precision: str = setting(
-        "float32",
-        "precision of the network's layers in training; bfloat16: autocast; bfloat16_backward: only the convolutions "
-        "and matrix products of backward passes, which stays closer to float32; both need hardware support",
-        names=PRECISIONS,
-    )
-    _: KW_ONLY
-    keep_weights: bool = setting(True, "keep the final model in the record; off at the scale `quick`", later=True)
-
-
-@dataclass(frozen=True)
-class StepRuntime(NetworkRuntime):
+class StepRuntime(Runtime):
     """Runtime settings of trainings in one process."""
 
     _: KW_ONLY
@@ -145,6 +144,8 @@ class Data(Settings):
         below=1,
         later=True,
     )
+    # No setting: the folder and the `legacy` with which `Run.with_local_data` has bound these settings to files.
+    place: tuple[str, bool] | None = field(default=None, compare=False, repr=False)
 
     def __post_init__(self) -> None:
         name = choose_data_set("name", self.name).name
@@ -156,9 +157,8 @@ class Data(Settings):
 
     @functools.cached_property
     def description(self) -> Description:
-        """Properties of the data set: as published, or as found on disk if `Run.with_local_data` has set the folder."""
-        place = vars(self).get("place")
-        return DATASETS[self.name] if place is None else describe_local_copy(self.name, *place)
+        """Properties of the data set: as published, or as found on disk if it has a `place`."""
+        return DATASETS[self.name] if self.place is None else describe_local_copy(self.name, *self.place)
 
     @property
     def images(self) -> int:
@@ -202,21 +202,10 @@ class Model(Settings):
 
 
 @dataclass(frozen=True)
-class Batch(Settings):
-    """The batch size."""
-
-    batch_size: int = setting(128, "samples per gradient", least=1, most=MOST)
-
-    def refuse_small_data(self, data: Data) -> None:
-        """Raise `SettingError` if a batch is larger than the training set."""
-        if self.batch_size > data.images:
-            raise SettingError("optim.batch_size", self.batch_size, f"{data.name} has {data.images} images to train")
-
-
-@dataclass(frozen=True)
-class Budget(Batch):
+class Budget(Settings):
     """SGD settings that both papers share. Each paper's subclass adds the learning-rate schedule."""
 
+    batch_size: int = setting(128, "samples per gradient", least=1, most=MOST)
     lr: float = setting(0.1, "base learning rate, before the schedule's factor", above=0, most=1e6)
     momentum: float = setting(0.9, "SGD momentum (not the momentum of A²CiD²)", least=0, most=1)
     weight_decay: float = setting(5e-4, "weight decay", least=0, most=1e6)
@@ -226,25 +215,20 @@ class Budget(Batch):
 
     def refuse_small_data(self, data: Data, workers: int = 1) -> None:
         """Raise `SettingError` if a batch exceeds the training set, or if there are fewer gradients than workers."""
-        super().refuse_small_data(data)
+        if self.batch_size > data.images:
+            raise SettingError("optim.batch_size", self.batch_size, f"{data.name} has {data.images} images to train")
         if total_gradients(self.epochs, data.images, self.batch_size, workers) < workers:
             count = int(self.epochs * (data.images // self.batch_size))
             raise SettingError("optim.epochs", self.epochs, f"gives {count} gradients, fewer than {workers} workers")
 
 
 @dataclass(frozen=True)
-class EvaluationCount(Settings):
-    """How often a run is evaluated."""
+class Evaluation(Settings):
+    """How a network is evaluated during training."""
 
     points: int = setting(
         20, "number of evenly spaced evaluations, besides the one at the start", least=1, most=100_000
     )
-
-
-@dataclass(frozen=True)
-class NetworkEvaluation(EvaluationCount):
-    """How a network is evaluated during training."""
-
     recalibration_batches: int = setting(
         50, "training batches from which BatchNorm statistics are recomputed for evaluations", least=1, most=100_000
     )
@@ -252,18 +236,31 @@ class NetworkEvaluation(EvaluationCount):
 
 @dataclass(frozen=True)
 class Run(Settings):
-    """The settings of one run, which trains a network with one seed or carries out a study."""
+    """The settings of one run, which trains a network with one seed."""
 
     paper: ClassVar[str]
-    trainer: ClassVar[str]  # dotted path of the class that trains it
+    trainer: ClassVar[str] = ""  # dotted path of its `Training`; empty for a stored run that cannot be trained
     launcher: ClassVar[str | None] = None  # module that runs it on processes of torchrun or srun, if supported
 
     scale: str = setting(
         "quick", "the scale that the run belongs to, and the folder of its record", pattern=r"\w[\w .+-]{0,59}"
     )
     seed: int = setting(0, "seed of all random generators", least=0, most=2**63 - 1)
-    study: str = setting("training", "training, or the name of a study", names=("training",))
     runtime: Runtime = setting(Runtime(), "where and how it is executed")
+
+    if TYPE_CHECKING:  # fields of every kind that has a trainer
+        data: Data = Data()
+        model: Model = Model()
+        optim: Budget = Budget()
+        evaluation: Evaluation = Evaluation()
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if self.trainer and self.data.place is None:  # files are counted only for the runs that are trained
+            self.check_data()
+
+    def check_data(self) -> None:
+        """Raise `SettingError` if the data set has too few or too small images for the other settings."""
 
     def slug(self) -> str:
         """Return the readable part of the run's id, without the seed, e.g. `acid-ring-n64-r1`."""
@@ -281,30 +278,19 @@ class Run(Settings):
     @property
     def step_throughput(self) -> float:
         """The multiply-accumulates per second of the run's steps, where Python keeps up."""
-        return THROUGHPUT["cpu"] if self.device == "cpu" else STEP_THROUGHPUT[self["runtime.precision"]]
+        return THROUGHPUT["cpu"] if self.device == "cpu" else STEP_THROUGHPUT[self.runtime.precision]
 
     def decoding_seconds(self, images: float) -> float:
         """Estimate the time in which the run's threads decode so many images; 0 if its data are kept in memory.
 
         It is added to the time of the gradients. On a GPU that is an upper bound, as batches are decoded ahead.
         """
-        streamed = self.data_set is not None and not self.data_set.description.in_memory
-        return images * DECODING / self.runtime.threads if streamed else 0.0
+        return 0.0 if self.data.description.in_memory else images * DECODING / self.runtime.threads
 
     @property
     def device(self) -> str:
-        """The device on which the run computes: `runtime.device`, unless its kind always uses the CPU."""
+        """The device on which the run computes."""
         return self.runtime.device
-
-    @property
-    def data_set(self) -> Data | None:
-        """The settings of the data that the run reads, or None if it reads no data."""
-        return getattr(self, "data", None)
-
-    @property
-    def network(self) -> Model | None:
-        """The settings of the network that the run trains or measures, or None if it has no network."""
-        return getattr(self, "model", None)
 
     @property
     def processes(self) -> int:
@@ -314,7 +300,7 @@ class Run(Settings):
     @property
     def wants_compiling(self) -> bool:
         """Whether `runtime.compile` asks for the compiled step, by its value or by default."""
-        is_asked = getattr(self.runtime, "compile", False)
+        is_asked = self.get("runtime.compile", False)
         if is_asked is None:
             return self.device != "cpu" and self.total_gradients >= WORTH_COMPILING
         return is_asked
@@ -327,24 +313,12 @@ class Run(Settings):
         """Return the part of the run's step that cannot be compiled, in words; empty if there is none."""
         return ""
 
-    def with_seed(self, seed: int) -> Self:
-        """Return a copy of a run whose id has not been read, with another seed. Far faster than building it anew."""
-        run = copy.copy(self)
-        vars(run)["seed"] = seed
-        return run
-
     def with_local_data(self, legacy: bool = False) -> Self:
         """Return a copy of the run that computes epochs and cost from the images found on disk.
 
         The folder `runtime.data_root` may hold only a part of a data set. For `legacy`, see `Description`.
         """
-        run = copy.copy(self)
-        data = copy.copy(self.data_set)
-        if data is not None:
-            vars(data).pop("description", None)
-            vars(data)["place"] = os.path.abspath(self.runtime.data_root), legacy
-            vars(run)["data"] = data
-        return run
+        return replace(self, data=replace(self.data, place=(os.path.abspath(self.runtime.data_root), legacy)))
 
     def settings(self) -> dict[str, Any]:
         """Return all settings as plain values, as in the run's file."""
@@ -355,7 +329,7 @@ class Run(Settings):
         return {key: value for key, value in self.settings().items() if key != "runtime"} | self._precision()
 
     def _precision(self) -> dict[str, str]:
-        precision = getattr(self.runtime, "precision", "float32")
+        precision = self.runtime.precision
         return {"runtime.precision": precision} if precision != "float32" else {}
 
     @functools.cached_property
@@ -366,8 +340,8 @@ class Run(Settings):
         these settings existed keep their ids.
         """
         identity = {key: value for key, value in plain(self, later=False).items() if key != "runtime"}
-        identity |= self._precision()
-        return hashlib.sha256(json.dumps({"paper": self.paper, **identity}, sort_keys=True).encode()).hexdigest()
+        identity |= {"paper": self.paper, **self._precision(), **FIXED_IN_HASH}
+        return hashlib.sha256(json.dumps(identity, sort_keys=True).encode()).hexdigest()
 
     def list_plugins(self) -> list[registry.Entry]:
         """Return the registered plugins (guesses, models, graphs and so on) that this run uses."""
@@ -375,9 +349,10 @@ class Run(Settings):
 
     def find_edits(self) -> dict[str, str]:
         """Return the files that the run imports and that the user has edited, with their checksums."""
-        modules = type(self).__module__, getattr(self, "trainer", "").rpartition(".")[0], self.launcher
-        reader = DATASETS[self.data_set.name].read.__module__ if self.data_set else None
-        return revision.select_edits(*filter(None, (*modules, reader)))
+        if not self.trainer:
+            return {}
+        modules = type(self).__module__, self.trainer.rpartition(".")[0], DATASETS[self.data.name].read.__module__
+        return revision.select_edits(*filter(None, (*modules, self.launcher)))
 
     @functools.cached_property
     def code(self) -> str:

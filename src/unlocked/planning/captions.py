@@ -36,18 +36,17 @@ WORDS: dict[str, Any] = {  # for the settings of both papers; the others are in 
 
 
 def describe_training(group: str, runs: Sequence[Run]) -> str:
-    """Describe data and nets: `On Fashion-MNIST in place of the paper's data: ResNet-18.`; empty without data.
+    """Describe data and nets: `On Fashion-MNIST in place of the paper's data: ResNet-18.`; empty without runs.
 
     `group` is a paper, or the group of the items about all papers.
     """
-    runs = [run for run in runs if run.data_set is not None]
     if not runs:
         return ""
     papers = [PAPERS[group]] if group in PAPERS else [*PAPERS.values()]
     whose = "the paper's" if len(papers) == 1 else "the papers'"
     is_theirs = {run["data.name"] for run in runs} <= {name for paper in papers for name in paper.data}
     instead = "" if is_theirs else f" in place of {whose} data"
-    nets = dict.fromkeys(describe_network(net.name, net.width) for run in runs if (net := run.network))
+    nets = dict.fromkeys(describe_network(run.model.name, run.model.width) for run in runs)
     shown = f": {'; '.join(nets)}" if len(nets) <= NETS else ""
     return f"On {describe_data(runs)}{instead}{shown}."
 
@@ -84,7 +83,7 @@ def _is_plain_from_size(name: str, pairs: Sequence[tuple[TableCell, Run]], by_ru
 
 def describe_run(run: Run, copies: str = "") -> str:
     """Say how a single run differs from the published experiment that is most like it; empty if there is none."""
-    if not run.data_set or not (nearest := find_nearest(run.paper, flatten(run.identity()) | {COPIES: copies})):
+    if not run.trainer or not (nearest := find_nearest(run.paper, flatten(run.identity()) | {COPIES: copies})):
         return ""
     cell, differences = nearest
     experiment = f"the experiment that is published as {cell.value} in {cell.item.replace('_', ' ')}"
@@ -126,7 +125,7 @@ def _format_value(setting: str, value: Any) -> str:
 
 def _describe_size(runs: Sequence[Run]) -> str:
     """Return e.g. `CIFAR-10 (8×8), ResNet-18 at width 1/8, 300 epochs`."""
-    nets = [net for run in runs if (net := run.network)]
+    nets = [run.model for run in runs]
     titles = dict.fromkeys(networks.NETWORKS[net.name].family or networks.NETWORKS[net.name].title for net in nets)
     widths = [format_fraction(width) for width in sorted({net.width for net in nets})]
     width = "" if widths == ["1"] else f" at width {join_words(widths)}"
@@ -143,7 +142,7 @@ def note_left_out(count: int) -> str:
 
 def note_gradients(runs: Sequence[Run]) -> str:
     """Return a sentence on the gradients that runs compute in all. Each rounds them to a multiple of its workers."""
-    totals = sorted(getattr(run, "total_gradients", 0) for run in runs)
+    totals = sorted(run.total_gradients for run in runs)
     if len(totals) < 2:
         return ""
     if totals[-1] - totals[0] < max(run.get("workers", 1) for run in runs):
@@ -153,7 +152,7 @@ def note_gradients(runs: Sequence[Run]) -> str:
 
 def describe_data(runs: Iterable[Run]) -> str:
     """Return the titles of the runs' data sets, each with what the runs change in it."""
-    return join_words(sorted({_name_data(data) for run in runs if (data := run.data_set)}))
+    return join_words(sorted({_name_data(run.data) for run in runs}))
 
 
 def _name_data(data: Data) -> str:

@@ -156,24 +156,13 @@ def first_line(kind: type) -> str:
     return str(kind.__doc__).splitlines()[0].rstrip(".")
 
 
-def pop_kind(flat: dict[str, Any]) -> type[Run]:
-    """Return the kind of run that settings with dotted names describe, and remove the key `paper` from them."""
-    return PAPERS[choose("paper", flat.pop("paper", None), PAPERS)].kind_of(flat)
-
-
-def run_from(values: Mapping[str, Any]) -> Run:
-    """Make a run from nested or dotted settings, which include the key `paper`."""
-    flat = flatten(values)
-    return build_run(pop_kind(flat), flat)
-
-
 def build_stored_run(values: Mapping[str, Any], changes: Mapping[str, Any], where: Path) -> tuple[Run, list[str]]:
     """Make a run from the settings file of any release, with `changes` (by dotted name) applied.
 
     Returns the run and the names of stored settings that were left out because they have no effect on it.
     """
-    flat = {**flatten(migrations.check_format(values, where)), **changes}
-    kind = pop_kind(flat)
+    flat = migrations.drop_study({**flatten(migrations.check_format(values, where)), **changes})
+    kind = PAPERS[choose("paper", flat.pop("paper", None), PAPERS)].kind_of(flat)
     flat, absent = migrations.without_idle(kind, flat, changes)
     run, idle = build_run_dropping_unused(kind, flat, changes)
     return run, [*absent, *idle]

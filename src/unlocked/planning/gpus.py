@@ -94,7 +94,7 @@ def refuse_unusable(run: Run, processes: int) -> None:
     used = _list_used(device, processes)
     if not run.runtime.force and (problem := next(filter(None, map(explain_missing_kernels, used)), "")):
         raise SettingError("runtime.device", device, problem)
-    uses_nccl = getattr(run.runtime, "backend", "") == "nccl" and getattr(run, "method", "") == "allreduce"
+    uses_nccl = run.get("runtime.backend") == "nccl" and run["method"] == "allreduce"
     if uses_nccl and len(used) < processes:
         right = f"needs a GPU for each of {processes} workers, device = {device} gives them {len(used)}: use gloo"
         raise SettingError("runtime.backend", "nccl", right)

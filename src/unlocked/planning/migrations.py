@@ -22,6 +22,7 @@ RECORD_FORMAT = 4  # current format of the summaries of records; 3 added the pie
 GROUPS = ("data.", "model.", "optim.", "evaluation.", "runtime.")
 # Removed settings, with the values that are equivalent to what this version does. None: any value is.
 REMOVED: dict[str, tuple[Any, ...] | None] = {
+    **dict.fromkeys(f"quadratic.{name}" for name in ("dimension", "horizon", "noise", "heterogeneous")),
     "owed": ("poisson",),
     "clock.trace": (None,),
     "clock.away_share": (0,),
@@ -47,6 +48,13 @@ def check_format(values: Mapping[str, Any], where: Path | str, newest: int = FOR
     if type(number) is not int or not 1 <= number <= newest:
         raise NewerFormatError(f"{where}: has format {number!r}, and this version reads 1 to {newest}: update unlocked")
     return {key: value for key, value in values.items() if key != "format"}
+
+
+def drop_study(flat: Mapping[str, Any]) -> dict[str, Any]:
+    """Return stored settings without `study`. Raises `RemovedSettingError` unless they are those of a training."""
+    if (study := flat.get("study", "training")) != "training":
+        raise RemovedSettingError("study", study)
+    return {key: value for key, value in flat.items() if key != "study"}
 
 
 @functools.cache

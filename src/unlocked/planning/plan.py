@@ -12,7 +12,7 @@ import itertools
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -176,12 +176,12 @@ class Plan:
         if row.place not in self._runs_of_row:
             try:
                 settings = define_row(row.paper, self._find_cells(row), row.settings)
-                first = config.complete_run(row.paper, settings, self._list_shared(row.paper))
+                first = config.complete_run(row.paper, settings, self._list_shared(row.paper)).with_local_data()
             except SettingError as error:
                 if self._list_shared(row.paper).get(error.setting, error) == error.value:
                     raise
                 raise SettingError(f"{row.place}: {error.setting}", error.value, error.right) from None
-            runs = {seed: first.with_seed(seed).with_local_data() for seed in sorted(row.seeds + row.more_seeds)}
+            runs = {seed: replace(first, seed=seed) for seed in sorted(row.seeds + row.more_seeds)}
             self._runs_of_row[row.place] = {
                 seed: self.possible_runs.setdefault(run.id, run).id for seed, run in runs.items()
             }
@@ -410,7 +410,7 @@ class Plan:
                 for item in items
             ],
             "runs": [
-                {"id": name, "paper": run.paper, "settings": run.identity(), **vars(costs[name])}
+                {"id": name, "paper": run.paper, "settings": run.identity(), **asdict(costs[name])}
                 for name, run in runs.items()
             ],
             "total": {

@@ -76,7 +76,7 @@ def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
     memory than the machine has or, unless the run `pauses`, more than `MOST_DAYS`. `processes` is the number of the
     run's processes on this machine.
     """
-    if (precision := getattr(run.runtime, "precision", "float32")) != "float32" and not has_bfloat16(run.device):
+    if (precision := run.runtime.precision) != "float32" and not has_bfloat16(run.device):
         right = "this machine has no units for it, and would take about ten times as long as with float32"
         raise SettingError("runtime.precision", precision, f"{right}: use float32, or --runtime force=true")
     cost = run.estimate()
@@ -89,8 +89,7 @@ def refuse_excess(run: Run, processes: int, pauses: bool = False) -> None:
             right = f"takes about {human_bytes(needed)} of GPU memory, {run.device} has {human_bytes(gpu_memory)}"
             advice = "make it smaller, try compile=false" if run.is_compiled else "make it smaller"
             raise SettingError("run", run.id, f"{right}: {advice}, {force}")
-        images = run.data_set.bytes if run.data_set else 0  # they pass through main memory
-        needed = PROCESS_MB * 2**20 * processes + images
+        needed = PROCESS_MB * 2**20 * processes + run.data.bytes  # the images pass through main memory
     if run.runtime.threads > cores:
         raise SettingError(
             "runtime.threads", run.runtime.threads, f"this machine has {cores} cores: use as many, {force}"

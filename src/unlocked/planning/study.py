@@ -226,7 +226,7 @@ def _refuse_clashes(file: StudyFile) -> None:
         ]
     for entry, changes, grids in entries:
         for key, value in changes.items():
-            if key.partition(".")[0] in ("seed", "scale", "study", "runtime") or key == "data.validation":
+            if key.partition(".")[0] in ("seed", "scale", "runtime") or key == "data.validation":
                 raise SettingError(f"{entry}.{key}", value, "cannot be set here: it is the same for the whole study")
             if key in grids:
                 raise SettingError(f"{entry}.{key}", value, "is also in `tune` or `vary`: keep one")
@@ -253,8 +253,8 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
     runs: dict[str, Run] = {}
 
     def add_runs(run: Run, seeds: Sequence[int]) -> tuple[str, ...]:
-        run.check()  # against the images that are there
-        added = [*map(run.with_seed, seeds)]
+        run.check_data()
+        added = [replace(run, seed=seed) for seed in seeds]
         runs.update({run.id: run for run in added})
         return tuple(run.id for run in added)
 
@@ -275,7 +275,7 @@ def plan_study(plan: Planned, path: Path, file: StudyFile) -> Study:
         change = functools.partial(plan.change_run, item=like.item.name)
         with prefixing_errors("settings"):
             start = change(plan.possible_runs[like.runs[0]], file.settings)
-        if share := start.get("data.validation"):
+        if share := start.data.validation:
             right = "would test on the images that the study tunes on: leave it out, and give the share as `validation`"
             raise SettingError("data.validation", share, right)
         arms = []
@@ -331,7 +331,7 @@ def _select_cell(plan: Planned, text: str) -> Selected:
     first, *others = cells.values()
     if others:
         raise SettingError("like", text, f"must be one cell, but selects {len(cells)}, such as {first.words!r}")
-    if not first.runs or plan.possible_runs[first.runs[0]].get("optim.epochs") is None:
+    if not first.runs:
         raise SettingError("like", text, f"has no trainings at this scale. {first.cell.refusal}".strip())
     return first
 

@@ -166,15 +166,14 @@ def explain_unused(saved: Saved, run: Run, other_images: bool = False) -> str:
 
 def count_gradients(run: Run) -> int:
     """Return the gradients of the whole run, and at least one."""
-    return max(1, getattr(run, "total_gradients", 1))
+    return max(1, run.total_gradients)
 
 
 def find_pause(run: Run) -> int | None:
-    """Return the number of gradients at which `until` pauses a run; None if it ends first, or has no epochs."""
-    epochs = run.get("optim.epochs")
-    if run.runtime.until is None or epochs is None:
+    """Return the number of gradients at which `until` pauses a run; None if it ends first."""
+    if run.runtime.until is None:
         return None
-    pause = max(1, round(count_gradients(run) * run.runtime.until / epochs))
+    pause = max(1, round(count_gradients(run) * run.runtime.until / run.optim.epochs))
     return pause if pause < count_gradients(run) else None
 
 

@@ -17,7 +17,7 @@ lazy from unlocked.vision.data import Dataset
 
 def are_own(run: Run) -> bool:
     """Return whether a run trains on a user's images. All copies of a benchmark count as that benchmark."""
-    return run.data_set is not None and not vision_data.DATASETS[run.data_set.name].benchmark
+    return bool(run.trainer) and not vision_data.DATASETS[run.data.name].benchmark
 
 
 def get_data_provenance(data: Dataset) -> dict[str, str]:
@@ -33,14 +33,12 @@ def is_legacy(summary: Mapping[str, Any]) -> bool:
 def have_changed(summary: Mapping[str, Any], run: Run) -> bool:
     """Return whether the run's own images here are other than those of a summary. False if there are none here."""
     recorded = summary["provenance"]["data"]
-    if run.data_set is None or not are_own(run) or recorded["checksum"] == "none":
+    if not are_own(run) or recorded["checksum"] == "none":
         return False
     root = os.path.abspath(run.runtime.data_root)
-    digest = vision_data.describe_local_copy(run.data_set.name, root, False).digest
+    digest = vision_data.describe_local_copy(run.data.name, root, False).digest
     if is_legacy(summary) and not digest.endswith(duplicates.MARK):
-        checksum = vision_data.compute_legacy_checksum(
-            run.data_set.name, root, **_list_checksum_arguments(run.data_set)
-        )
+        checksum = vision_data.compute_legacy_checksum(run.data.name, root, **_list_checksum_arguments(run.data))
         return checksum not in (None, recorded["checksum"])
     return digest not in ("", recorded.get("digest"))
 
@@ -55,13 +53,12 @@ def bind_to_files(run: Run, checkpoints: Iterable[Mapping[str, Any]]) -> Run:
 
 def load_as_recorded(summary: Mapping[str, Any], run: Run) -> Dataset:
     """Load a run's data set from its `runtime.data_root`, as the training of this summary has read it."""
-    assert run.data_set is not None
     runtime = run.runtime
     options: dict[str, Any] = {"device": run.device, "threads": max(2, runtime.threads), "verify": runtime.verify_data}
     legacy = is_legacy(summary)
     options["splits_duplicates"] = not summary["provenance"]["data"].get("digest", "").endswith(duplicates.MARK)
     return vision_data.load(
-        run.data_set.name, runtime.data_root, legacy=legacy, **options, **_list_checksum_arguments(run.data_set)
+        run.data.name, runtime.data_root, legacy=legacy, **options, **_list_checksum_arguments(run.data)
     )
 
 

@@ -10,7 +10,7 @@ import json
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 lazy import pandas as pd
 
@@ -22,7 +22,7 @@ from unlocked.planning.migrations import check_format
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.plugin_code import have_changed
 from unlocked.revision import digest
-from unlocked.settings import setting
+from unlocked.settings import plain, setting
 
 METRICS = {"consensus_distance_twin": "consensus_distance_auxiliary"}  # new names of metrics, by old name
 FINAL_VALUES = ["test_accuracy", "train_loss", "consensus_distance"]  # the metrics in a table of runs
@@ -33,7 +33,6 @@ _CHANGED_SINCE_FILE_FINGERPRINTS = {
     "graph": "path",
     "model.name": "resnet50",
     "data.name": "imagenet32",
-    "study": "estimator_error",
 }
 
 
@@ -41,19 +40,29 @@ _CHANGED_SINCE_FILE_FINGERPRINTS = {
 class UnsupportedRun(Run):
     """A recorded run that cannot be trained, because a setting is gone or its plugin is not loaded."""
 
-    paper: ClassVar[str] = "ended"
     stored: dict[str, Any] = setting(None, "settings as stored in its file", empty=dict)
-
-    def slug(self) -> str:
-        return "ended"
+    stored_id: str = setting("", "the id in its summary")
+    stored_hash: str = setting("", "the hash in its summary")
 
     def settings(self) -> dict[str, Any]:
-        return self.stored | {"seed": self.seed}
+        return self.stored
 
-    @functools.cached_property
+    @property
+    def paper(self) -> str:  # type: ignore[override]
+        return str(self.stored["paper"])
+
+    @property
+    def id(self) -> str:
+        return self.stored_id
+
+    @property
     def hash(self) -> str:
-        """SHA-256 of the stored settings. Only `Run.group` needs it: a record's own run has its stored hash."""
-        return hashlib.sha256(json.dumps(self.identity(), sort_keys=True).encode()).hexdigest()
+        return self.stored_hash
+
+    @property
+    def group(self) -> str:
+        shared = json.dumps(self.identity() | {"seed": 0}, sort_keys=True)
+        return f"ended-{hashlib.sha256(shared.encode()).hexdigest()[:4]}"
 
 
 def build_recorded_run(settings: Mapping[str, Any], summary: Mapping[str, Any], where: Path) -> Run:
@@ -64,14 +73,15 @@ def build_recorded_run(settings: Mapping[str, Any], summary: Mapping[str, Any], 
         if not isinstance(error, RemovedSettingError) and "plugins" not in summary["provenance"]:
             raise
     runtime = Runtime(**{key: settings["runtime"][key] for key in ("device", "threads")})
-    run = UnsupportedRun(settings["scale"], settings["seed"], runtime=runtime, stored=check_format(settings, where))
-    vars(run).update(paper=settings["paper"], id=summary["run_id"], hash=summary["config_hash"])
-    return run
+    stored = check_format(settings, where)
+    names = {"stored_id": summary["run_id"], "stored_hash": summary["config_hash"]}
+    return UnsupportedRun(settings["scale"], settings["seed"], runtime=runtime, stored=stored, **names)
 
 
 def drop_personal(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return a run's settings with the defaults for its user's folders, accounts and limits."""
-    defaults = {name: value for name, value in vars(Runtime()).items() if name not in ("device", "threads")}
+    kept = ("device", "threads", "precision", "keep_weights")
+    defaults = {name: value for name, value in plain(Runtime()).items() if name not in kept}
     return {**settings, "runtime": settings["runtime"] | defaults}
 
 

@@ -239,7 +239,7 @@ def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **opt
     wandb_run = wandb.init(
         name=run.id,
         group=group_of(run),
-        job_type=run.study,
+        job_type="training",
         tags=tags,
         config=settings,
         reinit="create_new",  # allows several W&B runs at once

@@ -31,11 +31,10 @@ class Checkpoint:
     A checkpoint is one file, whose name contains a digest of its content.
     """
 
-    def __init__(self, training: Training, recorder: Recorder, images: str = "") -> None:
-        """`images` is the checksum of the data set."""
+    def __init__(self, training: Training, recorder: Recorder) -> None:
         self.training = training
         self.recorder = recorder
-        self.images = images
+        self.images = recorder.data.checksum
         self.plugins = PluginState(recorder.run)
         self.folder = record.partial_folder(recorder.folder)
         self.latest: Path | None = None
@@ -101,7 +100,7 @@ class Checkpoint:
 
     @functools.cached_property
     def _unordered_images(self) -> str:
-        return small_states.hash_unordered(self.recorder.data) if self.recorder.data else self.images
+        return small_states.hash_unordered(self.recorder.data)
 
     def _has_same_images(self, state: dict[str, Any]) -> bool:
         if state["images"] == self.images:
@@ -139,7 +138,7 @@ class Checkpoint:
 
         `done` is the number of steps done in the span.
         """
-        stop = self.recorder.stop and self.recorder.stop.requested
+        stop = self.recorder.stop.requested
         if self._writing and self._writing.done():
             self.wait()
         if stop or self.age > 60 * self.recorder.run.runtime.checkpoint_minutes:
@@ -182,7 +181,7 @@ class Checkpoint:
     def _collect_state(self, span: int, done: int) -> dict[str, Any]:
         """Return the content of a checkpoint, with what reports show of the run so far."""
         recorder = self.recorder
-        glance = getattr(self.training, "glance", None)
+        glance = self.training.glance(recorder.gradients)
         recorder.saved = archive.portable_summary(recorder.summarise(UNFINISHED, {"gradients": recorder.gradients}))
         return {
             "format": FORMAT,
@@ -199,7 +198,7 @@ class Checkpoint:
             "resumed": recorder.resumed,
             "settings": migrations.drop_personal(recorder.run.settings()),
             "summary": recorder.saved,
-            "latest": to_rows(glance(recorder.gradients), recorder.seconds) if glance else [],
+            "latest": to_rows(glance, recorder.seconds) if glance else [],
         }
 
     def _write_on(self, stream: torch.cuda.Stream, state: dict[str, Any]) -> None:

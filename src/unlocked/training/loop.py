@@ -16,21 +16,19 @@ from unlocked.store.weights import save_weights
 from unlocked.training.checkpoint import Checkpoint
 from unlocked.training.pause import GRACE_SECONDS, Overdue, Pause
 from unlocked.training.recorder import Recorder
-lazy from unlocked.vision.data import Dataset
 
 STEPS_PER_CHECK = 16  # steps between checks of the loss, because each check makes a GPU wait
 
 
-def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> None:
+def run_loop(training: Training, recorder: Recorder) -> None:
     """Train a run from its checkpoint, if there is one, and write its record; or pause it with a new checkpoint.
 
     Raises:
         Interrupted: The process was asked to stop. A checkpoint has been written.
         DataError: An intact checkpoint could not be restored.
     """
-    recorder.data = data
-    recorder.fast_path = getattr(training, "fast_path", None)
-    loop = _Loop(training, recorder, Checkpoint(training, recorder, data.checksum if data else ""))
+    recorder.fast_path = training.fast_path
+    loop = _Loop(training, recorder, Checkpoint(training, recorder))
     try:
         status = loop.train()
     except Overdue:
@@ -41,9 +39,9 @@ def run_loop(training: Training, recorder: Recorder, data: Dataset | None) -> No
     if status == UNFINISHED:
         recorder.pause()
         return
-    if status == "completed" and data and recorder.run.get("runtime.keep_weights") and hasattr(training, "weights"):
-        save_weights(training.weights(), recorder.run, data, loop.checkpoint.folder)
-    recorder.finish(status, training.counts(), data, "the training loss is not finite" if status == "diverged" else "")
+    if status == "completed" and recorder.run.runtime.keep_weights:
+        save_weights(training.weights(), recorder.run, recorder.data, loop.checkpoint.folder)
+    recorder.finish(status, training.counts(), "the training loss is not finite" if status == "diverged" else "")
 
 
 class _Loop:
@@ -53,10 +51,10 @@ class _Loop:
         self.training = training
         self.recorder = recorder
         self.checkpoint = checkpoint
-        self.pause = Pause(recorder.run, getattr(recorder.stop, "deadline", None))
+        self.pause = Pause(recorder.run, recorder.stop.deadline)
         self.span, self.done = checkpoint.resume()
         self.steps = sum(map(training.length, range(self.span))) + self.done
-        recorder.begin_leg(getattr(training, "gradients", self.steps))
+        recorder.begin_leg(training.count_gradients(self.steps))
 
     def train(self) -> str:
         """Train as far as allowed, and return the run's status."""
@@ -85,8 +83,8 @@ class _Loop:
             self.done += 1
             self.steps += 1
             is_broken = self.steps % STEPS_PER_CHECK == 0 and not self.training.healthy()
-            self.recorder.count_step(getattr(self.training, "gradients", self.steps), time.perf_counter() - started)
-            if hasattr(self.training, "take_recent") and (recent := self.training.take_recent(self.steps)):
+            self.recorder.count_step(self.training.count_gradients(self.steps), time.perf_counter() - started)
+            if recent := self.training.take_recent(self.steps):
                 self.recorder.log_recent(recent)
             if is_broken:
                 break

@@ -32,7 +32,6 @@ from unlocked.tracking.logger import Mirror
 lazy from unlocked.vision.data import Dataset
 
 CLEAR_REFS = Path("/proc/self/clear_refs")  # Linux: writing 5 sets the peak to the present resident memory
-NO_DATA = {"name": "none", "source": "drawn from the run's seed", "checksum": "none", "copies": ""}
 
 
 class Stop:
@@ -78,9 +77,7 @@ def final_metrics(rows: Iterable[Mapping[str, Any]]) -> dict[str, float | None]:
 
 def _compare_with_guessing(rows: Iterable[Mapping[str, Any]], run: Run, fewest: int) -> str:
     """Return a warning if the last `fewest` or more training losses are above that of random guessing."""
-    if run.data_set is None:
-        return ""
-    guessing = math.log(run.data_set.description.classes)
+    guessing = math.log(run.data.description.classes)
     losses = [row for row in rows if row["metric"] == "train_loss" and row["step"]]
     above = [*itertools.takewhile(lambda row: row["value"] > guessing, reversed(losses))]
     if len(above) < fewest:
@@ -92,12 +89,14 @@ def _compare_with_guessing(rows: Iterable[Mapping[str, Any]], run: Run, fewest: 
 class Recorder:
     """Collects the history of a run, copies it to W&B, and writes the record at the end."""
 
-    def __init__(self, folder: Path, run: Run, items: Iterable[str] = (), stop: Stop | None = None) -> None:
+    def __init__(
+        self, folder: Path, run: Run, data: Dataset, items: Iterable[str] = (), stop: Stop | None = None
+    ) -> None:
         self.folder = folder
         self.run = run
-        self.stop = stop
+        self.stop = stop or Stop()
         self.code = run.code
-        self.data: Dataset | None = None
+        self.data = data
         self.fast_path: FastPath | None = None
         self.saved: dict[str, Any] | None = None  # the summary in the latest checkpoint
         self.begin_leg(0)
@@ -192,7 +191,6 @@ class Recorder:
 
     def summarise(self, status: str, counts: Mapping[str, Any]) -> dict[str, Any]:
         """Return the summary of the record. An unfinished run has no final metrics."""
-        data = self.data
         return {
             "run_id": self.run.id,
             "config_hash": self.run.hash,
@@ -207,7 +205,7 @@ class Recorder:
                 "threads": self.run.runtime.threads,
                 "seed": self.run.seed,
                 "code": self.code,
-                "data": images.get_data_provenance(data) if data else NO_DATA,
+                "data": images.get_data_provenance(self.data),
                 "resumed": self.resumed,
                 "legs": [*self._legs, self._describe_leg()],
                 **({"plugins": plugins} if (plugins := [*map(str, self.run.list_plugins())]) else {}),
@@ -228,9 +226,8 @@ class Recorder:
         print(f"{self.folder.name} is paused: {self.describe_saved()}", flush=True)
         self.close(0, {"status": UNFINISHED})
 
-    def finish(self, status: str, counts: Mapping[str, Any], data: Dataset | None, reason: str = "") -> None:
+    def finish(self, status: str, counts: Mapping[str, Any], reason: str = "") -> None:
         """Write the record and close the W&B run."""
-        self.data = data
         if not reason and (reason := _compare_with_guessing(self.rows, self.run, fewest=1)):
             tell_workflow(stuck=self.folder.name)
         summary: dict[str, Any] = self.summarise(status, counts) | ({"reason": reason} if reason else {})

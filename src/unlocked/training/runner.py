@@ -13,7 +13,7 @@ import pkgutil
 import sys
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +28,7 @@ from unlocked.papers.run import Data, Run
 from unlocked.planning import gpus, resources
 from unlocked.planning.shipped_files import UNFINISHED
 from unlocked.seeding import deterministic_kernels
+from unlocked.settings import list_dotted_names
 from unlocked.store import checkpoints, images, integrity, provenance, record
 from unlocked.store.integrity import folder_of
 from unlocked.store.locks import try_lock
@@ -40,15 +41,14 @@ from unlocked.training.recorder import Recorder, Stop
 from unlocked.vision import data as vision_data
 from unlocked.vision.data import Dataset
 
-PRELOADED_DATA: dict[tuple[tuple[str, Any], ...], Dataset | None] = {}  # data sets loaded before forking, by `data_key`
+PRELOADED_DATA: dict[tuple[tuple[str, Any], ...], Dataset] = {}  # data sets loaded before forking, by `data_key`
 
 
 def data_key(run: Run) -> tuple[tuple[str, Any], ...]:
-    """Return the arguments of `vision.data.load` for a run; empty if the run reads no data."""
-    if (data := run.data_set) is None:
-        return ()
+    """Return the arguments of `vision.data.load` for a run."""
+    data = run.data
     runtime = run.runtime
-    arguments = {field.name: getattr(data, field.name) for field in dataclasses.fields(Data)}
+    arguments = {name: data[name] for name in sorted(list_dotted_names(Data))}
     arguments |= {"size": data.shape["size"]}  # the network's input size; the stored images may be smaller
     arguments |= {"root": runtime.data_root, "device": runtime.device, "verify": runtime.verify_data}
     arguments |= {"threads": max(2, runtime.threads)}  # with two, one decodes while the other waits for a file
@@ -56,8 +56,8 @@ def data_key(run: Run) -> tuple[tuple[str, Any], ...]:
     return tuple(arguments.items())
 
 
-def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset | None:
-    return PRELOADED_DATA[key] if key in PRELOADED_DATA else vision_data.load(**dict(key)) if key else None
+def load_data(key: tuple[tuple[str, Any], ...]) -> Dataset:
+    return PRELOADED_DATA[key] if key in PRELOADED_DATA else vision_data.load(**dict(key))
 
 
 def preload(run: Run) -> None:
@@ -76,7 +76,7 @@ def prepare_torch(run: Run) -> None:
     torch.utils.deterministic.fill_uninitialized_memory = False  # a pass over each new tensor, which nothing reads
 
 
-def build_training(run: Run, data: Dataset | None) -> Training:
+def build_training(run: Run, data: Dataset) -> Training:
     """Return a run's training before its first step."""
     training: Training = pkgutil.resolve_name(run.trainer)(run, data)
     return training
@@ -108,7 +108,7 @@ def explain_storage_errors(folder: Path) -> Iterator[None]:
 
 
 @contextmanager
-def lock(folder: Path, stop: Stop | None) -> Iterator[None]:
+def lock(folder: Path, stop: Stop) -> Iterator[None]:
     """Hold the lock of a run, identified by its folder. If another process has it, print one line and wait.
 
     Raises `Interrupted` if this process is asked to stop while it waits.
@@ -118,14 +118,14 @@ def lock(folder: Path, stop: Stop | None) -> Iterator[None]:
             if is_mine:
                 yield
                 return
-        if stop is not None and stop.requested is not None:
+        if stop.requested is not None:
             raise Interrupted(stop.requested)
         if not attempt:
             say(f"{folder.name} is being trained by another process: waiting for it")
         time.sleep(0.2)
 
 
-def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str], stop: Stop | None) -> bool:
+def train_one(run: Run, results: Path, data: Dataset, items: Iterable[str], stop: Stop) -> bool:
     """Train one run and return True, or return False if its record is already valid or the deadline has passed.
 
     Another process may have trained the run while this one waited for the lock.
@@ -137,7 +137,7 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
         with suppress(OSError):
             folder.rmdir()  # Snakemake creates an empty folder before the job
         record.finish_replacing(folder)
-        if integrity.is_valid(folder, run) or has_passed(getattr(stop, "deadline", None)):
+        if integrity.is_valid(folder, run) or has_passed(stop.deadline):
             return False
         if (older := resolve_record_folder(folder)) != folder:
             say(f"{run.id} is trained again: today's code gives other results than 0.1.0, which wrote {older}")
@@ -146,10 +146,10 @@ def train_one(run: Run, results: Path, data: Dataset | None, items: Iterable[str
             print(f"{run.id} takes about {human_time(seconds)}", flush=True)
         prepare_torch(run)
         allocator.release_freed_memory()
-        recorder = Recorder(folder, run, items, stop)
+        recorder = Recorder(folder, run, data, items, stop)
         try:
-            with PluginState(run).fresh():
-                train_to_end(build_training(run, data), recorder, data)
+            with PluginState(run).fresh(), closing(build_training(run, data)) as training:
+                loop.run_loop(training, recorder)
         except BaseException:
             recorder.close(1, {"status": UNFINISHED})
             raise
@@ -161,14 +161,6 @@ def _set_apart(run: Run, folder: Path) -> tuple[Run, Path]:
     say(f"{run.id} is on the null GPU, which computes nothing: its numbers are made up, and are no result")
     unlogged = dataclasses.replace(run, runtime=dataclasses.replace(run.runtime, wandb="disabled"))
     return unlogged, folder.with_name(f"{folder.name}.null")
-
-
-def train_to_end(training: Training, recorder: Recorder, data: Dataset | None) -> None:
-    try:
-        loop.run_loop(training, recorder, data)
-    finally:
-        if close := getattr(training, "close", None):  # only trainings with several processes have it
-            close()
 
 
 def train(
@@ -193,7 +185,6 @@ def train(
     ]
     for run in filter(Run.list_plugins, runs):  # as the user's code is now, and before a training changes its state
         rewind()
-        vars(run).pop("code", None)
         _ = run.code
     where = launcher.set_rank_variables()
     for run in runs if again and not (where and where.rank) else ():
@@ -225,7 +216,7 @@ def train_here(
                 send_to_sweep(dataclasses.replace(record.load(folder), run=run))
     waiting = list({run.id: run for run in runs if not integrity.is_valid(folder_of(results, run), run)}.values())
     for run in waiting:
-        run.check()  # against the images found on this machine
+        run.check_data()  # against the images found on this machine
         check_machine(run, deadline is not None)
     keys = list(dict.fromkeys(map(data_key, waiting)))
     load = functools.lru_cache(maxsize=1)(load_data)

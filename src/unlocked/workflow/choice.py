@@ -127,7 +127,7 @@ def list_waiting(setup: Setup) -> set[str]:
 def can_use_threads(plan: Plan, name: str) -> bool:
     """Return whether a run gets idle cores: it is long and in one process, and they can train or decode for it."""
     run = plan.possible_runs[name]
-    has_work = bool(run.network) and (run.device == "cpu" or run.decoding_seconds(1) > 0)
+    has_work = run.device == "cpu" or run.decoding_seconds(1) > 0
     return has_work and (run.processes, run.runtime.threads) == (1, 1) and run.estimate().seconds > LONG
 
 
@@ -222,8 +222,8 @@ def _drop_without_data(plan: Plan, names: Sequence[str], notes: list[str]) -> li
     is_missing = functools.cache(data.needs_fetching_by_hand)
     missing = {}
     for run in map(plan.possible_runs.__getitem__, names):
-        if run.data_set and is_missing(run.data_set.name, run.runtime.data_root):
-            missing[run.id] = run.data_set.name
+        if is_missing(run.data.name, run.runtime.data_root):
+            missing[run.id] = run.data.name
     if missing:
         which = join_words(sorted({*missing.values()}))
         notes.append(f"left out for lack of {which}: {plural(len(missing), 'run')}; `unlocked doctor` says what to get")

@@ -68,7 +68,7 @@ def test_workers_that_wait_take_the_time_of_their_bytes(first, step, train):
 def test_workers_that_do_not_wait_average_as_often_as_their_bytes_allow(train):
     large, small = (train({"method": "growing", "options.first": first}) for first in (8970, 4485))
     assert large.engine.last.max() == small.engine.last.max()
-    rates = [2 * training.counts()["communications"] / training.gradients for training in (large, small)]
+    rates = [2 * training.counts()["communications"] / training.counts()["gradients"] for training in (large, small)]
     assert rates == pytest.approx([1 / 4, 1 / 2], rel=0.15)
 
 

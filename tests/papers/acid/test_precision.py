@@ -7,7 +7,7 @@ from unlocked.workflow.setup import read_setup
 
 def test_a_call_plans_both_papers_in_bfloat16_backward(results, tmp_path):
     plan = read_setup({"precision": "bfloat16_backward", "results": str(results), "figures": str(tmp_path)}).plan
-    runs = [run for run in plan.possible_runs.values() if run.network]
+    runs = [*plan.possible_runs.values()]
     assert {(run.paper, run.runtime.precision) for run in runs} == {
         ("acid", "bfloat16_backward"),
         ("forward_gradient", "bfloat16_backward"),

@@ -9,7 +9,7 @@ from torch import Tensor, nn
 from unlocked import optim, registry, seeding
 from unlocked.gossip.modules import Modules
 from unlocked.gossip.workers import Evaluator, Networks, Streams, flat_parameters
-from unlocked.papers.acid.settings import NetworkRun
+from unlocked.papers.acid.settings import AcidRun
 from unlocked.papers.base import Measurement
 from unlocked.vision import models
 from unlocked.vision.data import Dataset
@@ -17,7 +17,7 @@ from unlocked.vision.evaluate import has_batch_norm
 from unlocked.vision.partition import partition
 
 
-def build_model(run: NetworkRun, data: Dataset, seed: int | None = None) -> nn.Module:
+def build_model(run: AcidRun, data: Dataset, seed: int | None = None) -> nn.Module:
     """Build the run's network on its device. `seed` determines the initialisation; by default it is the run's seed."""
     shape = {"classes": data.classes, "channels": data.channels, "size": data.size}
     chosen = run.seed if seed is None else seed
@@ -28,17 +28,17 @@ def build_model(run: NetworkRun, data: Dataset, seed: int | None = None) -> nn.M
     return model.to(memory_format=torch.channels_last) if has_batch_norm(model) and not has_plugin_model(run) else model
 
 
-def has_plugin_model(run: NetworkRun) -> bool:
+def has_plugin_model(run: AcidRun) -> bool:
     """Return whether the run's network is a user's, which takes none of the fast paths."""
     return registry.is_users("model", run.model.name)
 
 
-def choose_networks(run: NetworkRun) -> type[Networks]:
+def choose_networks(run: AcidRun) -> type[Networks]:
     """Return the class that computes the workers' gradients."""
     return Modules if has_plugin_model(run) else Networks
 
 
-def initial_parameters(run: NetworkRun, data: Dataset, model: nn.Module) -> Tensor:
+def initial_parameters(run: AcidRun, data: Dataset, model: nn.Module) -> Tensor:
     """Return the parameter vector (d,) from which all workers start.
 
     If the setting `init` is `common`, these are the parameters of `model`, the result of `build_model(run, data)`. If
@@ -57,7 +57,7 @@ def initial_parameters(run: NetworkRun, data: Dataset, model: nn.Module) -> Tens
     return mean
 
 
-def build_streams(run: NetworkRun, data: Dataset) -> Streams:
+def build_streams(run: AcidRun, data: Dataset) -> Streams:
     """Return the data streams: each worker's part of the training set, and the order in which it draws batches."""
     labels = data.train.labels.cpu().numpy()
     kind = run.data.partition
@@ -65,7 +65,7 @@ def build_streams(run: NetworkRun, data: Dataset) -> Streams:
     return Streams(parts, run.seed, run.optim.batch_size)
 
 
-def learning_rate(run: NetworkRun, step: int) -> float:
+def learning_rate(run: AcidRun, step: int) -> float:
     """Return the learning rate after `step` gradients, counted over all workers."""
     settings = run.optim
     if settings.schedule == "constant":
@@ -74,7 +74,7 @@ def learning_rate(run: NetworkRun, step: int) -> float:
     return settings.lr * optim.large_batch_factor(step, *budget, settings.milestones, settings.warmup_epochs)
 
 
-def build_sgd(run: NetworkRun, model: nn.Module, longest: int, computes: Tensor | None = None) -> optim.Sgd:
+def build_sgd(run: AcidRun, model: nn.Module, longest: int, computes: Tensor | None = None) -> optim.Sgd:
     """Return the optimiser, with the learning rate of every step of every worker.
 
     Args:
@@ -90,14 +90,14 @@ def build_sgd(run: NetworkRun, model: nn.Module, longest: int, computes: Tensor 
     return optim.Sgd(run.optim.momentum, optim.build_decay_vector(model, run.optim.weight_decay), rates, worker_rates)
 
 
-def build_evaluator(run: NetworkRun, model: nn.Module, data: Dataset) -> Evaluator:
+def build_evaluator(run: AcidRun, model: nn.Module, data: Dataset) -> Evaluator:
     """Return the evaluator of the averaged model and of single workers. It overwrites the parameters of `model`."""
     batches = run.evaluation.recalibration_batches
     images = run.evaluation.train_limit
     return Evaluator(model, data, run.seed, run.optim.batch_size, run.batch_norm, batches, images)
 
 
-def measure_loss(run: NetworkRun, data: Dataset, losses: Tensor, gradients: int, time: float) -> Measurement:
+def measure_loss(run: AcidRun, data: Dataset, losses: Tensor, gradients: int, time: float) -> Measurement:
     """Return the mean of losses, given as (sum, number), without resetting them."""
     loss = optim.pop_mean_loss_(losses.clone())
     epoch = gradients * run.optim.batch_size / len(data.train)

@@ -17,14 +17,14 @@ from unlocked.gossip.schedule import Schedule
 from unlocked.gossip.simulator import Engine
 from unlocked.gossip.workers import Networks
 from unlocked.papers.acid import cost
-from unlocked.papers.acid.settings import NetworkRun
+from unlocked.papers.acid.settings import AcidRun
 from unlocked.papers.run import choose_compiling
 
 ROW_ALIGNMENT = 128  # entries; compiled kernels copy vectors that do not begin at a multiple of 16 bytes
 BATCH_NORM_MOMENTUM = 0.1  # torch's default, which all built-in networks have
 
 
-def open_fast_path(run: NetworkRun) -> FastPath | None:
+def open_fast_path(run: AcidRun) -> FastPath | None:
     """Return the fast path of a compiled run, with as many lanes as its card holds; None for other runs."""
     if not choose_compiling(run):
         return None

@@ -12,7 +12,7 @@ from unlocked.gossip.momentum import Constants
 from unlocked.gossip.schedule import limit_rate
 from unlocked.gossip.simulator import Engine, consensus
 from unlocked.papers.acid import common
-from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum, NetworkRun
+from unlocked.papers.acid.settings import AcidRun, Gossip, Momentum
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
@@ -30,7 +30,7 @@ def get_dynamics(run: AcidRun) -> str:
     return run.dynamics if isinstance(run, Momentum) else "exact"
 
 
-def build_disagreement(run: NetworkRun, model: nn.Module, data: Dataset) -> Disagreement | None:
+def build_disagreement(run: AcidRun, model: nn.Module, data: Dataset) -> Disagreement | None:
     """Return an object that measures the cost of the workers' differences, or None if the run does not need it.
 
     It uses training images without augmentation. With BatchNorm, the loss depends on the batch, so the images are
@@ -48,7 +48,7 @@ def build_disagreement(run: NetworkRun, model: nn.Module, data: Dataset) -> Disa
 class Measures:
     """Evaluates the workers of a run and their average. Overwrites the parameters of `model`."""
 
-    def __init__(self, run: NetworkRun, model: nn.Module, data: Dataset) -> None:
+    def __init__(self, run: AcidRun, model: nn.Module, data: Dataset) -> None:
         self.run = run
         self.gossips = isinstance(run, Gossip)
         self.evaluator = common.build_evaluator(run, model, data)

@@ -109,7 +109,7 @@ class _RuleEngine(Engine):
 
     def now(self, worker: int, time: float) -> tuple[Tensor, Tensor]:
         later = copy.copy(self._workers[worker])
-        vars(later).update(copy.deepcopy(self._state_of(later)))
+        self._give_state(later, self._state_of(later))
         later.elapse(time - float(self.last[worker]))
         return later.x, self.x_tilde[worker]
 
@@ -129,7 +129,11 @@ class _RuleEngine(Engine):
         for name, tensor in super().state().items():
             tensor.copy_(state[name])
         for worker, saved in zip(self._workers, state["workers"], strict=True):
-            vars(worker).update(tree_map_only(Tensor, lambda tensor: tensor.to(self.x.device), copy.deepcopy(saved)))
+            self._give_state(worker, saved)
+
+    def _give_state(self, worker: rules.Rule, state: dict[str, Any]) -> None:
+        for name, value in tree_map_only(Tensor, lambda tensor: tensor.to(self.x.device), copy.deepcopy(state)).items():
+            setattr(worker, name, value)
 
 
 class _LiveEvents:
@@ -205,14 +209,16 @@ class RuleTraining(GossipTraining):
         self._gradients = spans(run.total_gradients, run.evaluation.points)
         self._sent = [0] * self.spans  # bytes, up to each evaluation
 
-    def _choose_engine(self, is_compiled: bool) -> Callable[..., Engine]:
+    def _choose_engine(self) -> Callable[..., Engine]:
         return functools.partial(_RuleEngine, self.run)
 
     def length(self, span: int) -> int:
         return len(self._gradients[span]) if self._live else super().length(span)
 
     def advance(self, span: int, skip: int) -> Iterator[None]:
-        steps = self._live.advance(self.length(span) - skip, self.source) if self._live else super().advance(span, skip)
+        steps = (
+            self._live.advance(self.length(span) - skip, self.networks) if self._live else super().advance(span, skip)
+        )
         for _ in steps:
             self._sent[span] = self.engine.sent
             yield

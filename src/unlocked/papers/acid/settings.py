@@ -1,4 +1,4 @@
-"""Settings of A²CiD² training runs, in virtual time and with real processes. Studies are in `study_settings`.
+"""Settings of A²CiD² training runs, in virtual time and with real processes.
 
 Each kind of run inherits only the settings that apply to it. For example, all-reduce has no graph, and the baseline has
 no `dynamics`.
@@ -20,10 +20,10 @@ from unlocked.papers.run import (
     Budget,
     CostEstimate,
     Data,
+    Evaluation,
     Model,
-    NetworkEvaluation,
-    NetworkRuntime,
     Run,
+    Runtime,
     StepRuntime,
     format_number,
 )
@@ -95,7 +95,7 @@ class LargeBatch(Budget):
 
 
 @dataclass(frozen=True)
-class Evaluation(NetworkEvaluation):
+class WorkerEvaluation(Evaluation):
     """How the averaged model and single workers are evaluated during training."""
 
     workers: str = setting(
@@ -133,7 +133,7 @@ class SimulatorRuntime(StepRuntime):
 
 
 @dataclass(frozen=True)
-class ProcessRuntime(NetworkRuntime):
+class ProcessRuntime(Runtime):
     """Runtime settings of runs with one process per worker."""
 
     timeout: float = setting(60.0, "seconds without a message after which a worker counts as lost", above=0, most=1e6)
@@ -175,6 +175,17 @@ class AcidRun(Run):
     )
     workers: int = setting(64, "number of workers", least=1, most=1_000_000)
     clock: Slowdown = setting(Slowdown(), "which workers are slow")
+    engine: str = setting("virtual", "virtual: all workers in one process, in virtual time", names=("virtual",))
+    data: PartitionedData = setting(PartitionedData(), "the data set")
+    model: Network = setting(Network(), "the network")
+    optim: LargeBatch = setting(LargeBatch(), "the optimiser")
+    evaluation: WorkerEvaluation = setting(WorkerEvaluation(), "what is measured")
+    batch_norm: str = setting(
+        "recalibrate",
+        "BatchNorm statistics of the averaged model: computed from training batches (recalibrate), the workers' mean "
+        "(average), or those of worker 0 (worker0, as in the released code)",
+        names=("recalibrate", "average", "worker0"),
+    )
 
     def check(self) -> None:
         if isinstance(self, Gossip):
@@ -184,48 +195,7 @@ class AcidRun(Run):
         with prefixing_errors("clock"):
             self.clock.check_workers(self.workers)
 
-    @property
-    def total_gradients(self) -> int:
-        """Number of gradients over all workers."""
-        raise NotImplementedError
-
-    @property
-    def averagings(self) -> float:
-        """Expected number of pairwise averagings; 0 for all-reduce."""
-        return getattr(self, "rate", 0.0) * self.total_gradients / 2
-
-    def slug(self) -> str:
-        values = flatten(plain(self))
-        kind = [values[key] for key in ("study", "engine") if values.get(key, "virtual") not in ("training", "virtual")]
-        graph = [values["graph"]] if "graph" in values else []
-        rate = [f"r{format_number(values['rate'])}"] if "rate" in values else []
-        special = [
-            abbreviate_setting(key, values[key])
-            for key, usual in UNNAMED_VALUES.items()
-            if values.get(key, usual) != usual
-        ]
-        regular = [word for key, word in (("fixed_count", "fixed"), ("in_turn", "turns")) if values.get(key)]
-        return "-".join([*kind, self.method, *graph, f"n{self.workers}", *rate, *special, *regular])
-
-
-@dataclass(frozen=True)
-class NetworkRun(AcidRun):
-    """A run that trains a network on images."""
-
-    engine: str = setting("virtual", "virtual: all workers in one process, in virtual time", names=("virtual",))
-    data: PartitionedData = setting(PartitionedData(), "the data set")
-    model: Network = setting(Network(), "the network")
-    optim: LargeBatch = setting(LargeBatch(), "the optimiser")
-    evaluation: Evaluation = setting(Evaluation(), "what is measured")
-    batch_norm: str = setting(
-        "recalibrate",
-        "BatchNorm statistics of the averaged model: computed from training batches (recalibrate), the workers' mean "
-        "(average), or those of worker 0 (worker0, as in the released code)",
-        names=("recalibrate", "average", "worker0"),
-    )
-
-    def check(self) -> None:
-        super().check()
+    def check_data(self) -> None:
         self.optim.refuse_small_data(self.data, self.workers)
 
     @property
@@ -238,6 +208,19 @@ class NetworkRun(AcidRun):
 
     def estimate(self) -> CostEstimate:
         return cost.estimate_training(self)
+
+    def slug(self) -> str:
+        values = flatten(plain(self))
+        kind = [self.engine] if self.engine != "virtual" else []
+        graph = [values["graph"]] if "graph" in values else []
+        rate = [f"r{format_number(values['rate'])}"] if "rate" in values else []
+        special = [
+            abbreviate_setting(key, values[key])
+            for key, usual in UNNAMED_VALUES.items()
+            if values.get(key, usual) != usual
+        ]
+        regular = [word for key, word in (("fixed_count", "fixed"), ("in_turn", "turns")) if values.get(key)]
+        return "-".join([*kind, self.method, *graph, f"n{self.workers}", *rate, *special, *regular])
 
 
 @dataclass(frozen=True)
@@ -256,7 +239,7 @@ class Momentum(Settings):
 
 
 @dataclass(frozen=True)
-class AllReduce(NetworkRun):
+class AllReduce(AcidRun):
     """All-reduce in virtual time."""
 
     trainer: ClassVar[str] = "unlocked.papers.acid.synchronous.AllReduceTraining"
@@ -266,7 +249,7 @@ class AllReduce(NetworkRun):
 
 
 @dataclass(frozen=True)
-class Baseline(Gossip, NetworkRun):
+class Baseline(Gossip, AcidRun):
     """Asynchronous gossip in virtual time."""
 
     trainer: ClassVar[str] = "unlocked.papers.acid.training.GossipTraining"
@@ -345,7 +328,7 @@ class RuleRun(Baseline):
 
 
 @dataclass(frozen=True)
-class ProcessRun(NetworkRun):
+class ProcessRun(AcidRun):
     """A training run with one process per worker, in real time."""
 
     trainer: ClassVar[str] = "unlocked.papers.acid.processes.training.ProcessTraining"

@@ -14,14 +14,14 @@ from unlocked.gossip.workers import Networks, flat_parameters
 from unlocked.papers.acid import common
 from unlocked.papers.acid.compiled import MeanGradient, open_fast_path
 from unlocked.papers.acid.settings import AllReduce
-from unlocked.papers.base import Measurement, spans
+from unlocked.papers.base import Measurement, Training, spans
 from unlocked.vision.data import Dataset
 from unlocked.vision.evaluate import has_batch_norm
 
 POOLED_IMAGES = 4096  # without BatchNorm, the workers' batches are computed together, up to this size
 
 
-class AllReduceTraining:
+class AllReduceTraining(Training):
     """All-reduce: every step averages the gradients of all workers, which share the parameters `x`.
 
     All batches update a single BatchNorm state, one worker after the other. In virtual time, a step takes as long as
@@ -97,15 +97,13 @@ class AllReduceTraining:
         metrics = self.evaluator.averaged(self.x, self.networks.statistics)
         if (loss := optim.pop_mean_loss_(self.losses)) is not None:
             metrics["train_loss"] = loss
-        gradients = self.gradients
+        gradients = self.count_gradients(self.done)
         time = self.ends[self.done]
         metrics["virtual_seconds"] = time * self.run.clock.gradient_seconds
         return Measurement(metrics, gradients, gradients * self.run.optim.batch_size / len(self.data.train), time)
 
-    @property
-    def gradients(self) -> int:
-        """The number of gradients so far, over all workers."""
-        return self.done * self.run.workers
+    def count_gradients(self, steps: int) -> int:
+        return steps * self.run.workers
 
     def glance(self, gradients: int) -> Measurement:
         return common.measure_loss(self.run, self.data, self.losses, gradients, self.ends[self.done])
@@ -120,7 +118,7 @@ class AllReduceTraining:
         workers = self.run.workers
         per_step = workers, workers - 1, 2 * (workers - 1) * self.x.nbytes
         traffic = [[cut.stop * count for count in per_step] for cut in self.cuts if cut.stop <= self.done]
-        return {"gradients": self.gradients, "gradients_per_worker": [self.done] * workers, "traffic": traffic}
+        return {"gradients": self.done * workers, "gradients_per_worker": [self.done] * workers, "traffic": traffic}
 
     def state(self) -> dict[str, Any]:
         vectors = {"x": self.x, "m": self.m, "losses": self.losses}

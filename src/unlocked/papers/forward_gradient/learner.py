@@ -19,7 +19,7 @@ from unlocked.forward_gradient.measures import Measured
 from unlocked.forward_gradient.passes import Tensors
 from unlocked.papers.forward_gradient import network
 from unlocked.papers.forward_gradient.network import Net
-from unlocked.papers.forward_gradient.settings import Trained
+from unlocked.papers.forward_gradient.settings import ForwardRun
 from unlocked.vision.module_state import copy_module
 
 REPORTED = ("losses", "correct", "probe_losses", "probe_correct", "cosines")  # what a training reads of an estimate
@@ -28,7 +28,7 @@ REPORTED = ("losses", "correct", "probe_losses", "probe_correct", "cosines")  # 
 class Learner:
     """Trains a net with a run's method. `buffers` is SGD's momentum, for the parameters that have been updated."""
 
-    def __init__(self, net: Net, run: Trained) -> None:
+    def __init__(self, net: Net, run: ForwardRun) -> None:
         self.net = net
         self.run = run
         self.parameters = dict(net.named_parameters())
@@ -76,7 +76,7 @@ class Learner:
         self.buffers = {name: buffer.to(self.run.runtime.device) for name, buffer in buffers.items()}
 
 
-def _with_own_redrawn_nets(net: Net, run: Trained) -> Net:
+def _with_own_redrawn_nets(net: Net, run: ForwardRun) -> Net:
     """Return a net that shares all layers with `net`, except for those that the run's guess draws anew."""
     if not run.method.of_guess.redrawn:
         return net
@@ -88,7 +88,7 @@ def _with_own_redrawn_nets(net: Net, run: Trained) -> Net:
 class CompiledLearner(Learner):
     """A learner whose step is compiled and replayed. Its measures are only replayed: they are too rare to compile."""
 
-    def __init__(self, net: Net, run: Trained, path: FastPath) -> None:
+    def __init__(self, net: Net, run: ForwardRun, path: FastPath) -> None:
         super().__init__(net, run)
         self._tensors = net.state_dict()
         self._compiled = Compiled(self._step_, path)

@@ -16,7 +16,7 @@ from unlocked.forward_gradient.estimator import Estimate, estimate
 from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.passes import copy_if_modified
-from unlocked.papers.forward_gradient.settings import ForwardRun, Trained
+from unlocked.papers.forward_gradient.settings import ForwardRun
 from unlocked.vision import auxiliary, blocks, evaluate
 from unlocked.vision.data.splits import Dataset, Split, StreamedSplit
 from unlocked.vision.module_state import copy_module
@@ -67,29 +67,24 @@ def build(run: ForwardRun, data: Dataset) -> Net:
     """
     guess_nets = None
     probes = None
-    if isinstance(run, Trained) and run.probes:
+    if run.probes:
         probes = build_auxiliaries(run, data, run.probes, run.seed)[:-1]
-    if isinstance(run, Trained) and run.method.has_guess_nets:
+    if run.method.has_guess_nets:
         guess_nets = build_auxiliaries(run, data, run.heads, seeding.integer(run.seed, "guess auxiliaries"))
     body = _build_blocks(run, data).modules.to(run.runtime.device)
     net = Net(body, build_auxiliaries(run, data, run.heads, run.seed), guess_nets, probes)
-    if isinstance(run, Trained) and run.method.of_guess.takes_block:
+    if run.method.of_guess.takes_block:
         net.guess_states = GuessStates(len(body))
     return net
 
 
 def has_users_code(run: ForwardRun) -> bool:
     """Return whether a part of the net or of the method is a user's plugin."""
-    names = {
-        "model": run.model.name,
-        "auxiliary net": run.heads,
-        "guess": run.get("guess"),
-        "target": run.get("target"),
-    }
+    names = {"model": run.model.name, "auxiliary net": run.heads, "guess": run.guess, "target": run.target}
     return any(registry.is_users(kind, name) for kind, name in names.items())
 
 
-def is_channels_last(run: Trained) -> bool:
+def is_channels_last(run: ForwardRun) -> bool:
     """Return whether the run uses channels_last. Runs with plugins do not, as their code may call `view`."""
     return run.runtime.channels_last and not has_users_code(run)
 
@@ -112,14 +107,14 @@ def _build_blocks(run: ForwardRun, data: Dataset) -> blocks.Blocks:
     return blocks.build(model.name, channels=data.channels, seed=seed, **options)
 
 
-def apply_runtime_(net: Net, run: Trained) -> None:
+def apply_runtime_(net: Net, run: ForwardRun) -> None:
     """Set the memory layout of the net in place, as the run's `runtime` specifies. No name or value changes."""
     if is_channels_last(run):
         net.to(memory_format=torch.channels_last)
         speed_up_pooling_(net)
 
 
-def redraw_(net: Net, run: Trained, *names: str | int) -> None:
+def redraw_(net: Net, run: ForwardRun, *names: str | int) -> None:
     """Re-initialise the nets of a redrawn guess in place, seeded by the run's seed and `names`.
 
     For other guesses, nothing changes.
@@ -135,13 +130,13 @@ def make_noise_generator(run: ForwardRun, *names: str | int) -> torch.Generator:
     return generator.manual_seed(seeding.integer(run.seed, "noise", *names))
 
 
-def make_noise(run: Trained, *names: str | int) -> Draw:
+def make_noise(run: ForwardRun, *names: str | int) -> Draw:
     """Return the function that draws a random guess, seeded by the run's seed and `names`."""
     return guesses.make_noise_sampler(run.method.distribution, make_noise_generator(run, *names))
 
 
 def estimate_gradients(
-    net: Net, run: Trained, images: Tensor, labels: Tensor, noise: Draw, measure: bool = False, **options: Any
+    net: Net, run: ForwardRun, images: Tensor, labels: Tensor, noise: Draw, measure: bool = False, **options: Any
 ) -> Estimate:
     """Return the estimate of the run's method. Measuring uses the mode `projection`."""
     method = replace(run.method, mode="projection") if measure else run.method
@@ -161,7 +156,7 @@ def estimate_gradients(
 
 
 @contextmanager
-def prepared_for_test(net: Net, run: Trained, data: Dataset) -> Iterator[Net]:
+def prepared_for_test(net: Net, run: ForwardRun, data: Dataset) -> Iterator[Net]:
     """Yield the net as `copy_for_test` would. Built-in nets are changed and restored, which is faster than a copy."""
     if has_users_code(run):
         yield copy_for_test(net, run, data)
@@ -175,7 +170,7 @@ def prepared_for_test(net: Net, run: Trained, data: Dataset) -> Iterator[Net]:
             buffer.copy_(before)
 
 
-def copy_for_test(net: Net, run: Trained, data: Dataset) -> Net:
+def copy_for_test(net: Net, run: ForwardRun, data: Dataset) -> Net:
     """Return a copy of the net for evaluation, in evaluation mode.
 
     Its BatchNorm statistics are those that the setting `test_statistics` selects.
@@ -183,7 +178,7 @@ def copy_for_test(net: Net, run: Trained, data: Dataset) -> Net:
     return _prepare_test_(copy_module(net), run, data)
 
 
-def _prepare_test_(net: Net, run: Trained, data: Dataset) -> Net:
+def _prepare_test_(net: Net, run: ForwardRun, data: Dataset) -> Net:
     if run.test_statistics == "recalibrate":
         batches = run.evaluation.recalibration_batches
         size = run.optim.batch_size

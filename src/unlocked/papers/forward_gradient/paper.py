@@ -6,7 +6,6 @@ The method itself is in `unlocked.forward_gradient`, where `estimator` combines 
 from collections.abc import Mapping
 from typing import Any
 
-from unlocked.errors import RemovedSettingError, choose
 from unlocked.forward_gradient.method import Method
 from unlocked.papers.forward_gradient.settings import (
     Backpropagation,
@@ -17,19 +16,13 @@ from unlocked.papers.forward_gradient.settings import (
     LocalLearning,
     LocalNoise,
 )
-from unlocked.papers.forward_gradient.study_settings import EstimatorError
 from unlocked.papers.run import Paper
 
 OTHER_DATA = ("imagenet32", "cifar100", "fashion_mnist", "imagenette")  # the paper's data sets besides CIFAR-10
 
 
 def kind_of(settings: Mapping[str, Any]) -> type[ForwardRun]:
-    """Return the class of runs that the settings `study`, `target` and `guess` select."""
-    study = settings.get("study", "training")
-    if study in ("forward_mode_cost", "batchnorm_coupling", "auxiliary_cost"):
-        raise RemovedSettingError("study", study)
-    if choose("study", study, ["training", "estimator_error"]) == "estimator_error":
-        return EstimatorError
+    """Return the class of runs that the settings `target` and `guess` select."""
     method = Method(settings.get("target", "global"), settings.get("guess", "local"))
     if not method.is_projected:
         return {"target": Backpropagation, "nothing": FrozenBlocks}.get(method.of_guess.source, LocalLearning)
@@ -38,23 +31,12 @@ def kind_of(settings: Mapping[str, Any]) -> type[ForwardRun]:
     return HeadGuess
 
 
-KINDS: tuple[type[ForwardRun], ...] = (
-    Backpropagation,
-    FrozenBlocks,
-    LocalLearning,
-    GlobalNoise,
-    LocalNoise,
-    HeadGuess,
-    EstimatorError,
-)
-
-
 PAPER = Paper(
     key="forward_gradient",
     short="Forward gradients",
     title="Can Forward Gradient Match Backpropagation?",
     venue="ICML 2023",
-    kinds=KINDS,
+    kinds=(Backpropagation, FrozenBlocks, LocalLearning, GlobalNoise, LocalNoise, HeadGuess),
     kind_of=kind_of,
     address="https://arxiv.org/abs/2306.06968",
     headline="forward_gradient_table_3 published=92.0",

@@ -1,4 +1,4 @@
-"""Settings of trainings with forward gradients, for every target, guess and space. Studies are in `study_settings`.
+"""Settings of trainings with forward gradients, for every target, guess and space.
 
 Each kind of run has a class with only the settings that matter for it: backpropagation has no space, for example, and
 local learning nothing to project.
@@ -16,12 +16,11 @@ from unlocked.papers.base import total_gradients
 from unlocked.papers.forward_gradient import cost
 from unlocked.papers.run import (
     MOST,
-    Batch,
     Budget,
     CostEstimate,
     Data,
+    Evaluation,
     Model,
-    NetworkEvaluation,
     Run,
     StepRuntime,
     format_number,
@@ -44,7 +43,6 @@ FROZEN_COST = 0.4  # time with frozen blocks, relative to backpropagation
 JVP_COST = 1.0  # time of a Jacobian-vector product through the whole net, relative to backpropagation
 TENSORS_PER_BLOCK = 8  # rough number of parameter tensors in a block
 SPAN_COST = 1.1  # time with the projection on the span, relative to that on single guesses
-MEASURING_COST = 2.0  # time of measuring the estimate on a batch, relative to a training step
 TARGET = "gradient to follow: of the net's loss (global), the block's own (local) or the next block's (intermediate)"
 
 
@@ -131,64 +129,13 @@ class ForwardRun(Run):
     """Settings that all runs of this paper share."""
 
     paper: ClassVar[str] = "forward_gradient"
+    trainer: ClassVar[str] = "unlocked.papers.forward_gradient.training.ForwardTraining"
     data: Data = setting(Data(), "the data set")
     model: BlockNet = setting(BlockNet(), "the network")
-    optim: Batch = setting(Batch(), "the batch size")
-
-    def check(self) -> None:
-        self.optim.refuse_small_data(self.data)
-
-    @property
-    def heads(self) -> str:
-        """The kind of auxiliary nets.
-
-        Runs without this setting only need them to measure accuracy and loss by block, so they have the cheapest kind.
-        """
-        return getattr(self, "auxiliary", "linear")
-
-    @property
-    def heads_and_probes(self) -> list[str]:
-        """The kind of the auxiliary nets and, if there are any, of the probes."""
-        return [self.heads, *filter(None, [getattr(self, "probes", None)])]
-
-    def list_name_parts(self) -> list[str]:
-        """Return the parts of the run's name that describe its method."""
-        return [self.study]
-
-    def slug(self) -> str:
-        model = self.model
-        probes = [f"{kind}probes" for kind in self.heads_and_probes[1:]]
-        parts = [*self.list_name_parts(), *probes, f"b{networks.NETWORKS[model.name].blocks}"]
-        if model.width != 1:
-            parts.append(f"w{format_number(model.width)}")
-        if model.auxiliary_width is not None:
-            parts.append(f"aw{format_number(model.auxiliary_width)}")
-        if model.stem != "small":
-            parts.append(f"{model.stem}stem")
-        return "-".join(parts)
-
-    def cost_of(self, auxiliary: str | None = None) -> networks.Cost:
-        """Return the cost of the net or, if their kind is given, of its auxiliary nets."""
-        model = self.model
-        return networks.cost(
-            model.name,
-            auxiliary,
-            **self.data.shape,
-            width=model.width,
-            stride=networks.STEMS[model.stem],
-            auxiliary_width=model.auxiliary_width,
-        )
-
-
-@dataclass(frozen=True)
-class Trained(ForwardRun):
-    """A training with any kind of gradient."""
-
-    trainer: ClassVar[str] = "unlocked.papers.forward_gradient.training.ForwardTraining"
     target: str = setting("global", TARGET, names=targets.names)
     guess: str = setting("global", "direction onto which the target is projected", names=guesses.names)
     optim: StepSgd = setting(StepSgd(), "the optimiser")
-    evaluation: NetworkEvaluation = setting(NetworkEvaluation(), "what is measured")
+    evaluation: Evaluation = setting(Evaluation(), "what is measured")
     measure: Measure = setting(Measure(), "how the estimates are measured")
     test_statistics: str = setting(
         "running",
@@ -206,7 +153,12 @@ class Trained(ForwardRun):
     runtime: BlockRuntime = setting(BlockRuntime(), "where and how it is executed")
 
     def check(self) -> None:
-        super().check()
+        method = self.method
+        with prefixing_errors("runtime"):
+            method.check_precision(self.runtime.precision)
+
+    def check_data(self) -> None:
+        self.optim.refuse_small_data(self.data)
         images = self.measure.batches * self.measure.batch_size
         if images > self.data.images:
             right = f"needs {images} images of {self.data.images}"
@@ -214,9 +166,6 @@ class Trained(ForwardRun):
         if self.optim.batch_size == 1 and self._normalises_single_values():
             right = "must be at least 2 with this stem or these probes: BatchNorm would have one value per channel"
             raise SettingError("optim.batch_size", 1, right)
-        method = self.method
-        with prefixing_errors("runtime"):
-            method.check_precision(self.runtime.precision)
 
     def find_uncompilable(self) -> str:
         method = self.method
@@ -249,29 +198,53 @@ class Trained(ForwardRun):
         """Return the time that an estimate takes in the blocks, relative to backpropagation."""
         return 1.0 if self.target == "global" else LOCAL_TARGET_COST
 
-    @property
-    def evaluations(self) -> int:
-        """Number of evaluations, without the one at the start."""
-        return min(self.evaluation.points, self.total_gradients)
-
-    @property
-    def measured_batches(self) -> float:
-        """Cost of comparing estimates with the true gradient over the whole run, in batches of training."""
-        return (
-            MEASURING_COST * self.evaluations * self.measure.batches * self.measure.batch_size / self.optim.batch_size
-        )
-
     def estimate(self) -> CostEstimate:
-        images = self.data.test_images
-        if self.test_statistics == "recalibrate":
-            images += self.evaluation.recalibration_batches * self.optim.batch_size
-        return cost.estimate_training(
-            self, self.total_gradients, self.relative_step_cost(), self.measured_batches, self.evaluations * images
+        return cost.estimate_training(self)
+
+    @property
+    def heads(self) -> str:
+        """The kind of auxiliary nets.
+
+        Runs without this setting only need them to measure accuracy and loss by block, so they have the cheapest kind.
+        """
+        return str(self.get("auxiliary", "linear"))
+
+    @property
+    def heads_and_probes(self) -> list[str]:
+        """The kind of the auxiliary nets and, if there are any, of the probes."""
+        return [self.heads, *filter(None, [self.probes])]
+
+    def list_name_parts(self) -> list[str]:
+        """Return the parts of the run's name that describe its method."""
+        raise NotImplementedError
+
+    def slug(self) -> str:
+        model = self.model
+        probes = [f"{kind}probes" for kind in self.heads_and_probes[1:]]
+        parts = [*self.list_name_parts(), *probes, f"b{networks.NETWORKS[model.name].blocks}"]
+        if model.width != 1:
+            parts.append(f"w{format_number(model.width)}")
+        if model.auxiliary_width is not None:
+            parts.append(f"aw{format_number(model.auxiliary_width)}")
+        if model.stem != "small":
+            parts.append(f"{model.stem}stem")
+        return "-".join(parts)
+
+    def cost_of(self, auxiliary: str | None = None) -> networks.Cost:
+        """Return the cost of the net or, if their kind is given, of its auxiliary nets."""
+        model = self.model
+        return networks.cost(
+            model.name,
+            auxiliary,
+            **self.data.shape,
+            width=model.width,
+            stride=networks.STEMS[model.stem],
+            auxiliary_width=model.auxiliary_width,
         )
 
 
 @dataclass(frozen=True)
-class Backpropagation(Trained):
+class Backpropagation(ForwardRun):
     """Training with the exact gradient of the net's loss."""
 
     target: str = setting("global", "the net's loss", names=("global",))
@@ -282,7 +255,7 @@ class Backpropagation(Trained):
 
 
 @dataclass(frozen=True)
-class FrozenBlocks(Trained):
+class FrozenBlocks(ForwardRun):
     """A control that only trains the last block and the classifier; other blocks keep their initial weights."""
 
     target: str = setting("global", "the net's loss, for the last block", names=("global",))
@@ -296,7 +269,7 @@ class FrozenBlocks(Trained):
 
 
 @dataclass(frozen=True)
-class LocalLearning(Trained):
+class LocalLearning(ForwardRun):
     """Local learning: every block is trained on its own loss."""
 
     target: str = setting("local", "the block's own loss", names=("local",))
@@ -308,7 +281,7 @@ class LocalLearning(Trained):
 
 
 @dataclass(frozen=True)
-class Projected(Trained):
+class Projected(ForwardRun):
     """A target that is projected onto a different guess."""
 
     space: str = setting("activity", "space of target and guess: a block's weights or its output", names=SPACES)
@@ -369,7 +342,7 @@ class Projected(Trained):
         if self.method.tangents > 1:
             parts.append(f"{self.method.tangents}tangents")
         parts += [value for value in (self.method.distribution, self.mode) if value not in ("gaussian", "projection")]
-        if hasattr(self, "auxiliary"):
+        if self.get("auxiliary"):
             parts.append(self.heads)
         return parts
 

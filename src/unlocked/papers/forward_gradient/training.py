@@ -23,7 +23,7 @@ from unlocked.papers.base import Measurement
 from unlocked.papers.forward_gradient import network
 from unlocked.papers.forward_gradient.learner import CompiledLearner, Learner
 from unlocked.papers.forward_gradient.recent_metrics import Recent
-from unlocked.papers.forward_gradient.settings import Trained
+from unlocked.papers.forward_gradient.settings import ForwardRun
 from unlocked.papers.run import choose_compiling
 from unlocked.vision.data.splits import Dataset
 from unlocked.vision.module_state import capture_state, restore_state_
@@ -35,7 +35,7 @@ def epoch_order(seed: int, epoch: int, images: int) -> np.ndarray:
     return seeding.generator(seed, "data order", epoch).permutation(images)
 
 
-def learning_rate(run: Trained, step: int) -> float:
+def learning_rate(run: ForwardRun, step: int) -> float:
     """Return the learning rate after so many steps."""
     sgd = run.optim
     epochs = {"step": sgd.epochs, "proportional": 100, "constant": 0}[sgd.schedule]
@@ -65,10 +65,10 @@ def _join_blocks(net: network.Net) -> nn.Module:
     return nn.Sequential(*net.blocks, net.auxiliaries[-1])
 
 
-class ForwardTraining:
+class ForwardTraining(base.Training):
     """A training in progress, divided into spans of steps between evaluations."""
 
-    def __init__(self, run: Trained, data: Dataset) -> None:
+    def __init__(self, run: ForwardRun, data: Dataset) -> None:
         self.run = run
         self.data = data
         self.net = network.build(run, data)
@@ -166,7 +166,7 @@ class ForwardTraining:
         return Measurement(metrics, gradients, gradients * self.run.optim.batch_size / len(self.data.train), gradients)
 
     @staticmethod
-    def build_model(run: Trained, data: Dataset) -> nn.Module:
+    def build_model(run: ForwardRun, data: Dataset) -> nn.Module:
         return _join_blocks(network.build(run, data))
 
     def weights(self) -> nn.Module:

@@ -103,7 +103,7 @@ def test_the_record_names_the_lost(short: Short, started: Started, results: Path
             yield
 
     training.advance = advance
-    loop.run_loop(training, Recorder(integrity.folder_of(results, run), run), training.data)
+    loop.run_loop(training, Recorder(integrity.folder_of(results, run), run, training.data))
     made = record.load(integrity.folder_of(results, run))
     (death,) = made.summary["counts"]["deaths"]
     assert (death["worker"], death["reason"]) == (3, "was killed by SIGKILL")

@@ -23,14 +23,14 @@ from unlocked.papers.acid.processes import launch
 from unlocked.papers.acid.processes.coordinator import Coordinator
 from unlocked.papers.acid.processes.state import Progress, State, Tally
 from unlocked.papers.acid.settings import Gossip, ProcessRun
-from unlocked.papers.base import Measurement, list_evaluation_points
+from unlocked.papers.base import Measurement, Training, list_evaluation_points
 from unlocked.settings import prefixing_errors
 from unlocked.vision.data import Dataset
 
 PER_WORKER = ("gradient_seconds", "idle_seconds", "transfer_seconds", "useful_cpu_seconds", "overhead_cpu_seconds")
 
 
-class ProcessTraining:
+class ProcessTraining(Training):
     """A run with one process per worker. The workers are started when the first step is requested."""
 
     def __init__(self, run: ProcessRun, data: Dataset) -> None:
@@ -122,7 +122,7 @@ class ProcessTraining:
 
     build_model = staticmethod(common.build_model)
 
-    def weights(self) -> dict[str, torch.Tensor]:
+    def weights(self) -> torch.nn.Module:
         return self.measures.evaluator.tested
 
     def counts(self) -> dict[str, Any]:

@@ -5,8 +5,13 @@ import torch
 from torch import Tensor
 
 from unlocked import seeding
+from unlocked.gossip import schedule, topology
+from unlocked.gossip.momentum import Constants
+from unlocked.gossip.simulator import Engine, consensus
 from unlocked.gossip.stationary import CURVATURES
 from unlocked.gossip.workers import GradientSource
+from unlocked.optim import Sgd
+from unlocked.papers.base import spans
 
 BLOCK = 128  # steps for which noise is drawn at once
 
@@ -45,3 +50,25 @@ class Quadratic(GradientSource):
         offsets = vectors - self.b[workers]
         gradients = self.a * offsets
         return gradients + torch.from_numpy(self.noise * drawn), (gradients * offsets).sum(1) / 2
+
+
+def build_engine(start, events, *, strength=1.0, rate=1.0, dynamics="exact", lr=0.005, momentum=0.9):
+    """Return an engine for workers on a ring. With a `strength` of None, it is the baseline's."""
+    chi = topology.chi(topology.build("ring", len(start)), rate)
+    constants = Constants.baseline() if strength is None else Constants.accelerated(*chi, strength)
+    sgd = Sgd(momentum, torch.zeros_like(start[0]), [lr] * int(events.gradients_per_worker().max()))
+    return Engine(start.clone(), constants, sgd, dynamics=dynamics, batched=True, read_at_start=False)
+
+
+def draw_events(workers, horizon, seed=0, rate=1.0, pairing="poisson", **options):
+    """Return the events of a ring during `horizon` gradient times."""
+    return schedule.PAIRINGS[pairing](topology.build("ring", workers), rate, horizon * workers, seed, **options)
+
+
+def follow(engine, events, problem, points):
+    """Execute the events. At evenly spaced points, yield the time, the workers' mean and their distances."""
+    for cut in spans(len(events), points):
+        for level in schedule.levels(events, cut):
+            engine.execute(events, *level, problem)
+        time = float(engine.last.max())
+        yield time, *consensus(engine, time)
