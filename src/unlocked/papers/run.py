@@ -119,7 +119,7 @@ class Data(Settings):
     """The data set and its preprocessing."""
 
     name: str = setting(
-        "cifar10", "the data set, or `folder:<name>` for your own images in a folder of `data_root`", names=DATASETS
+        "cifar10", f"{', '.join(DATASETS)}, or `folder:<name>` for your own images in a folder of `data_root`"
     )
     size: int | None = setting(
         None,
@@ -147,12 +147,8 @@ class Data(Settings):
     # No setting: the folder and the `legacy` with which `Run.with_local_data` has bound these settings to files.
     place: tuple[str, bool] | None = field(default=None, compare=False, repr=False)
 
-    def __post_init__(self) -> None:
-        name = choose_data_set("name", self.name).name
-        # The list of names lacks users' folders, so the other settings are checked under a name that it has.
-        object.__setattr__(self, "name", Data.name)
-        super().__post_init__()
-        object.__setattr__(self, "name", name)
+    def check(self) -> None:
+        choose_data_set("name", self.name)
         self.refuse_idle("test_limit", self.validation is None, "validation = null")
 
     @functools.cached_property

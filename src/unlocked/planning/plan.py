@@ -7,7 +7,6 @@ Does not import torch, because Snakemake imports this module at every start.
 """
 
 import copy
-import functools
 import itertools
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -30,7 +29,7 @@ from unlocked.planning.sheet import Row, load_scale
 from unlocked.planning.study import Study, plan_study, read_study
 from unlocked.planning.words import parse_words
 from unlocked.plugins import load_plugins
-from unlocked.settings import build, flatten, list_dotted_names, plain, prefixing_errors
+from unlocked.settings import build, flatten, list_dotted_names, prefixing_errors
 
 CLAIMS = "claims"  # group of the items about claims; the other groups are the papers
 SCALED = ("data.name", "model.width")  # settings in which a run may differ from its published cell
@@ -289,7 +288,7 @@ class Plan:
         }
         if not wider:
             return self
-        plan = self._copy()
+        plan = copy.copy(self)
         plan.items = self.items | wider
         plan.runs = plan._collect_runs()
         return plan
@@ -303,10 +302,10 @@ class Plan:
         stems = {name.rpartition("-")[0] for name in others}
         variants: dict[str, list[Run]] = {}
         for name, run in self.possible_runs.items() if stems else ():
-            if name.rpartition("-")[0] in stems and run.get("runtime.precision") == "float32":
+            if name.rpartition("-")[0] in stems and run.runtime.precision == "float32":
                 for precision in PRECISIONS:
                     with suppress(SettingError):  # not every method has every precision
-                        runtime = build(type(run.runtime), plain(run.runtime) | {"precision": precision})
+                        runtime = replace(run.runtime, precision=precision)
                         if (variant := replace(run, runtime=runtime)).id in others:
                             variants.setdefault(name, []).append(variant)
         return variants
@@ -320,7 +319,7 @@ class Plan:
         """
         if not shown_for:
             return self
-        plan = self._copy()
+        plan = copy.copy(self)
         plan.origin, plan._shown_for, plan.possible_runs = self, shown_for, dict(runs)
         plan._runs_of_row = {
             place: {seed: shown_for.get(name, name) for seed, name in by_seed.items()}
@@ -331,31 +330,16 @@ class Plan:
         plan.runs = plan._collect_runs()
         return plan
 
-    def _copy(self) -> Plan:
-        plan = copy.copy(self)
-        for cached in ("wanted_by", "default_runs"):
-            vars(plan).pop(cached, None)
-        return plan
-
     def item(self, name: str) -> Item:
         """Return the item with this name, e.g. `acid_figure_5`."""
         return self.items[choose("item", name, self.items)]
-
-    @functools.cached_property
-    def wanted_by(self) -> dict[str, list[Item]]:
-        """The items that read each run, keyed by run id, in the plan's order."""
-        readers: dict[str, list[Item]] = {name: [] for name in self.runs}
-        for item in self.items.values():
-            for name in item.runs:
-                readers.setdefault(name, []).append(item)
-        return readers
 
     @property
     def default_items(self) -> dict[str, Item]:
         """The items that the workflow builds if no target is named."""
         return {name: item for name, item in self.items.items() if not item.on_request}
 
-    @functools.cached_property
+    @property
     def default_runs(self) -> dict[str, Run]:
         """All runs but those that only items on request need."""
         asked = {name for item in self.items.values() if item.on_request for name in item.runs}
@@ -366,7 +350,7 @@ class Plan:
         """Return the names of the items that read a run, or that of the study."""
         if self.study:
             return [f"study_{self.study.path.stem}"]
-        return [item.name for item in self.wanted_by.get(self._shown_for.get(run, run), ())]
+        return [name for name, item in self.items.items() if self._shown_for.get(run, run) in item.runs]
 
     @property
     def only_shipped(self) -> bool:
@@ -394,7 +378,7 @@ class Plan:
         runs = {name: run for name, run in self.runs.items() if paper in (None, run.paper)}
         costs = {name: run.estimate() for name, run in runs.items()}
         items = [item for item in self.items.values() if paper in (None, item.paper)]
-        counted = [cost for name, cost in costs.items() if name in self.default_runs]
+        counted = [costs[name] for name in self.default_runs if name in costs]
         return {
             "scale": self.scale.name,
             "about": self.scale.texts.about,

@@ -45,7 +45,7 @@ def initial_parameters(run: AcidRun, data: Dataset, model: nn.Module) -> Tensor:
     it is `mean_of_independent`, they are the mean of one initialisation per worker, as in the released code. This
     divides the norm of the weights by the square root of the number of workers.
     """
-    if getattr(run, "init", "common") == "common":
+    if run.get("init", "common") == "common":
         return flat_parameters(model)
     draws = flat_parameters(model).repeat(run.workers, 1)
     for worker, draw in enumerate(draws):

@@ -153,7 +153,7 @@ def abbreviate_setting(key: str, value: Any) -> str:
 
 @dataclass(frozen=True)
 class Gossip(Settings):
-    """The communication graph and the communication rate."""
+    """The settings that gossip has in both engines."""
 
     graph: str = setting("ring", "the communication graph", names=topology.GRAPHS)
     rate: float = setting(1.0, "average number of communications of a worker per gradient", above=0, most=1e6)
@@ -162,6 +162,11 @@ class Gossip(Settings):
     )
     in_turn: bool = setting(
         False, "whether a worker takes its neighbours in turn, as on a slow link, instead of at random", later=True
+    )
+    init: str = setting(
+        "common",
+        "initial parameters: one draw for all workers, or the mean of one draw per worker (as in the released code)",
+        names=("common", "mean_of_independent"),
     )
 
 
@@ -267,11 +272,6 @@ class Baseline(Gossip, AcidRun):
         "last step (start), or after its last step or averaging (stored, as in the released code)",
         names=("event", "start", "stored"),
     )
-    init: str = setting(
-        "common",
-        "initial parameters: one draw for all workers, or the mean of one draw per worker (as in the released code)",
-        names=("common", "mean_of_independent"),
-    )
     schedule_count: str = setting(
         "own",
         "gradients counted by the learning-rate schedule: a worker's own times the number of workers (own, as in the "
@@ -353,11 +353,6 @@ class ProcessBaseline(Gossip, ProcessRun):
     """Asynchronous gossip between processes."""
 
     method: str = setting("baseline", "gossip without momentum", names=("baseline",))
-    init: str = setting(
-        "common",
-        "initial parameters: one draw for all workers, or the mean of one draw per worker (as in the released code)",
-        names=("common", "mean_of_independent"),
-    )
 
 
 @dataclass(frozen=True)
