@@ -14,8 +14,8 @@ import torch
 from torch import Tensor, nn
 from torch.func import functional_call, jvp
 from torch.nn.functional import cross_entropy
-from torch.nn.modules.batchnorm import _BatchNorm
 
+from unlocked._utils.torch_internals import BatchNorm
 from unlocked.gossip.workers import split_like
 
 Batch = tuple[Tensor, Tensor]  # images (B, C, H, W) and labels (B,)
@@ -31,7 +31,7 @@ class Disagreement:
         self.model = copy.deepcopy(model).train()
         self.batches = batches
         for module in self.model.modules():
-            if isinstance(module, _BatchNorm):
+            if isinstance(module, BatchNorm):
                 module.track_running_stats = False
         self.parameters = dict(self.model.named_parameters())
 

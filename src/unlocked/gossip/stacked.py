@@ -15,6 +15,8 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.func import functional_call, vmap
 
+from unlocked._utils.torch_internals import list_hooks
+
 
 def stacked_gradient(model: nn.Module) -> Callable[[Tensor, Tensor, Tensor, Tensor], Tensor]:
     """Return a function that computes the gradients of k networks of the structure of `model` at once.
@@ -119,5 +121,5 @@ def to_chain(model: nn.Module) -> Chain | None:
         else:
             return None
     is_plain = sum(parameter.requires_grad for parameter in model.parameters()) == 2 * len(linear)  # none is shared
-    is_plain = is_plain and not any(layer._forward_hooks or layer._forward_pre_hooks for layer in model.modules())
+    is_plain = is_plain and not any(list_hooks(layer, "forward", "forward_pre") for layer in model.modules())
     return Chain(linear, rectified) if flattens and linear and is_plain else None

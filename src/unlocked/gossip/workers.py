@@ -12,10 +12,10 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn.functional import cross_entropy
-from torch.nn.modules.batchnorm import _BatchNorm
 
 from unlocked import optim, seeding
 from unlocked._utils.precision import backward_context
+from unlocked._utils.torch_internals import BatchNorm, foreach_copy_, get_slots
 from unlocked.gossip.stacked import stacked_gradient, to_chain
 from unlocked.vision import evaluate
 from unlocked.vision.data import Dataset
@@ -53,8 +53,8 @@ class _Alignment:
     """
 
     def __init__(self, model: nn.Module) -> None:
-        self.layers = [layer for layer in model.modules() if isinstance(layer, _BatchNorm) and layer.affine]
-        self.replaced: list[tuple[nn.Module, str, Tensor]] = []
+        self.layers = [layer for layer in model.modules() if isinstance(layer, BatchNorm) and layer.affine]
+        self.replaced: list[tuple[dict[str, Any], str, Tensor]] = []
 
     @classmethod
     def ensure_(cls, model: nn.Module) -> None:
@@ -67,19 +67,19 @@ class _Alignment:
 
     def replace(self, *_: object) -> None:
         self.replaced = [
-            (layer, name, tensor)
-            for layer in self.layers
-            for name, tensor in layer._parameters.items()
+            (slots, name, tensor)
+            for slots in (get_slots(layer, "parameters") for layer in self.layers)
+            for name, tensor in slots.items()
             if tensor is not None and tensor.storage_offset() * tensor.element_size() % ALIGNMENT
         ]
         if self.replaced:
             copies = torch._foreach_mul([tensor for *_, tensor in self.replaced], 1.0)  # faster than a clone of each
-            for (layer, name, _), aligned in zip(self.replaced, copies, strict=True):
-                layer._parameters[name] = aligned
+            for (slots, name, _), aligned in zip(self.replaced, copies, strict=True):
+                slots[name] = aligned
 
     def restore(self, *_: object) -> None:
-        for layer, name, tensor in self.replaced:
-            layer._parameters[name] = tensor
+        for slots, name, tensor in self.replaced:
+            slots[name] = tensor
         self.replaced.clear()
 
 
@@ -218,7 +218,7 @@ class Networks(GradientSource):
             loss = self.chain.gradient_of_pieces_(self.worker_parameters[worker], *batch, self.gradient_pieces)
         else:
             loss, *gradients = self.differentiate(self.network(worker), *batch)
-            torch._foreach_copy_(self.gradient_pieces, gradients)
+            foreach_copy_(self.gradient_pieces, gradients)
         return optim.clip_(self.gradient, self.clip), loss.detach()
 
     def differentiate(self, network: nn.Module, images: Tensor, labels: Tensor) -> tuple[Tensor, ...]:

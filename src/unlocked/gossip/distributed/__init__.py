@@ -17,5 +17,4 @@ Only `AsyncGossip` (in `async_gossip`) uses:
 - `parameters` and `edits`: the synchronisation of a model with its worker's vectors, also after loads.
 - `steps` and `unseen_updates`: the detection of the optimiser's steps, and of updates without one.
 - `weight_copies`: the copies of the weights that some optimisers keep.
-- `torch_internals`: the private names of torch that these need.
 """

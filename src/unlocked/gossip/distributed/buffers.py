@@ -12,9 +12,9 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
+from unlocked._utils.torch_internals import list_buffers, name_uncompiled
 from unlocked.gossip.distributed.means import Description
 from unlocked.gossip.distributed.parameters import local_shard
-from unlocked.gossip.distributed.torch_internals import list_buffers, name_uncompiled
 
 
 def list_untrained(model: nn.Module, frozen: Mapping[str, Tensor]) -> dict[str, Tensor]:

@@ -22,9 +22,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
-from unlocked.errors import SettingError
-from unlocked.gossip.distributed.edits import Change, Edits, total_norm
-from unlocked.gossip.distributed.torch_internals import (
+from unlocked._utils.torch_internals import (
     count_writes,
     foreach_copy_,
     foreach_norm,
@@ -32,6 +30,8 @@ from unlocked.gossip.distributed.torch_internals import (
     foreach_zero_,
     list_registries,
 )
+from unlocked.errors import SettingError
+from unlocked.gossip.distributed.edits import Change, Edits, total_norm
 from unlocked.gossip.distributed.vectors import Vectors, copy_x
 from unlocked.gossip.momentum import Constants, average_, descend_
 
@@ -108,15 +108,6 @@ def hash_layout(parameters: Sequence[Tensor], model: nn.Module) -> str:
             (shard.dtype, [(size, step) for size, step in zip(shard.shape, strides, strict=True) if size != 1])
         )
     return hashlib.sha256(repr(layout).encode()).hexdigest()[:16]
-
-
-def copy_all(targets: Sequence[Tensor], values: Sequence[Tensor], alike: bool) -> None:
-    """Copy each value to its target; in one operation if all are `alike` in dtype and device."""
-    if alike:
-        foreach_copy_(targets, values)
-        return
-    for target, value in zip(targets, values, strict=True):
-        target.copy_(value)
 
 
 class ParameterWatch:
@@ -198,7 +189,7 @@ class ModelVectors(Vectors):
         start = max(values, key=Tensor.numel).new_empty(sum(p.numel() for p in values), dtype=widest)
         self._is_uniform = all((p.dtype, p.device) == (widest, start.device) for p in values)
         self._narrow = [k for k, p in enumerate(values) if p.dtype != widest]
-        copy_all(self.pieces(start), values, self._is_uniform)
+        foreach_copy_(self.pieces(start), values)
         return start
 
     def _bind(self) -> None:
@@ -272,7 +263,7 @@ class ModelVectors(Vectors):
         if self.outer is None:  # cheaper than a copy, and enough where edits and steps go the same way
             self._norms = dict(enumerate(foreach_norm(self.list_values())))
         else:
-            copy_all(self._deferred, self.list_values(), self._is_uniform)
+            foreach_copy_(self._deferred, self.list_values())
 
     def _recall(self, index: int) -> Tensor:
         """Return a parameter's values after the last step or, if it has changed without a copy, those in `read`."""
@@ -311,7 +302,7 @@ class ModelVectors(Vectors):
             alone = self._only_model_changed()
             self.accept(self.find_change())
             self._add_model_change(fresh=True)
-            copy_all(self._read_pieces, self.list_values(), self._is_uniform)
+            foreach_copy_(self._read_pieces, self.list_values())
             self._moves_at_copy = self.moves if alone else -1
             self._end_step(self._read_pieces)
 
@@ -326,7 +317,7 @@ class ModelVectors(Vectors):
     def _add_model_change(self, fresh: bool = False) -> None:
         """Add the model's change to x and x_tilde, and copy the new x to `read`. Unless `fresh`, mix them first."""
         if self._only_model_changed():  # copying keeps the result bit-identical to training without gossip
-            copy_all(self._x_pieces, self.list_values(), self._is_uniform)
+            foreach_copy_(self._x_pieces, self.list_values())
             self.mix(copy_x, self.read, fresh=fresh)
         elif not fresh and self.outer is None and (flats := self._list_flat_parameters()):
             self.mix(partial(self._exchange, flats), self.read)
@@ -372,13 +363,13 @@ class ModelVectors(Vectors):
     def append_copies(self, vector: Tensor) -> Tensor:
         """Complete a vector of the trained parameters with the optimisers' current copies of them, which come last."""
         complete = torch.empty_like(self.x)
-        copy_all(self.pieces(complete), self.list_values(), self._is_uniform)
+        foreach_copy_(self.pieces(complete), self.list_values())
         complete[: len(vector)] = vector
         return complete
 
     def restore_deferred(self, ahead: Tensor) -> None:
         """Add the result of `preview` to the model's parameters. The next `step` adds it to x."""
-        copy_all(self.list_values(), self.pieces(self.read + ahead.to(self.x)), self._is_uniform)
+        foreach_copy_(self.list_values(), self.pieces(self.read + ahead.to(self.x)))
         if ahead.any():
             self.defer_step()
 
@@ -464,7 +455,7 @@ class ModelVectors(Vectors):
         delta.neg_()
         for vector in dict.fromkeys(copies):
             if self._only_model_changed():
-                copy_all(self.pieces(vector), self.list_values(), self._is_uniform)
+                foreach_copy_(self.pieces(vector), self.list_values())
             elif self.outer is None:
                 vector.add_(delta)
         return delta
@@ -483,7 +474,7 @@ class ModelVectors(Vectors):
 
     def _write_model(self) -> None:
         values = self.list_values()
-        copy_all(values, self._read_pieces, self._is_uniform)
+        foreach_copy_(values, self._read_pieces)
         for k in self._narrow:
             self._read_pieces[k].copy_(values[k])
 

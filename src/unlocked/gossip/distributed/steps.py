@@ -15,11 +15,11 @@ from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
 from torch.optim.optimizer import Optimizer, register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
+from unlocked._utils.torch_internals import calls_step_hooks, count_writes, get_stored_values
 from unlocked.errors import SettingError
 from unlocked.gossip.distributed.averaging import LOG, Averaging
 from unlocked.gossip.distributed.edits import hook_loads
 from unlocked.gossip.distributed.parameters import ModelVectors, ParameterWatch, list_optimised
-from unlocked.gossip.distributed.torch_internals import calls_step_hooks, count_writes, get_stored_values
 from unlocked.gossip.distributed.unseen_updates import UnseenUpdates
 from unlocked.gossip.distributed.weight_copies import WeightCopies
 

@@ -12,6 +12,7 @@ import torch
 from torch import Tensor
 
 from unlocked import optim
+from unlocked._utils.torch_internals import foreach_copy_
 from unlocked.compilation import Compiled, FastPath, Replay, substituted
 from unlocked.gossip.schedule import Schedule
 from unlocked.gossip.simulator import Engine
@@ -158,7 +159,7 @@ class MeanGradient:
 
     def _copy_statistics(self, worker: int) -> None:
         if self._statistics:
-            torch._foreach_copy_([copies[worker] for copies in self._copies.values()], [*self._statistics.values()])
+            foreach_copy_([copies[worker] for copies in self._copies.values()], [*self._statistics.values()])
 
     def _get_sum(self, worker: int) -> Tensor:
         return self._sums[worker % len(self._sums)]

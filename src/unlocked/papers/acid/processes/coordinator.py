@@ -14,9 +14,9 @@ from typing import Any
 
 import numpy as np
 import torch
-from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.console import say
+from unlocked._utils.torch_internals import tree_map_only
 from unlocked.errors import MachineError
 from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, Channel
 from unlocked.papers.acid.processes.state import Progress, Tally

@@ -19,11 +19,11 @@ import torch
 import torch.distributed as dist
 from torch import Tensor
 from torch.nn.parallel import DistributedDataParallel
-from torch.utils._pytree import tree_map_only
 
 from unlocked import optim, seeding
 from unlocked._utils.generators import GlobalGenerators
 from unlocked._utils.precision import backward_context
+from unlocked._utils.torch_internals import tree_map_only
 from unlocked.errors import MachineError, format_with_type
 from unlocked.gossip import topology
 from unlocked.gossip.distributed.averaging import Averaging
