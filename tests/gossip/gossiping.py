@@ -347,9 +347,9 @@ def lose_the_connection(rank: int) -> dict[str, Any]:
     _, gossip = begin(rank, timeout=100.0)
     with gossip:
         if rank == 1:
-            old = gossip._service._channel
-            old.hang_up()
-            gossip._wait(lambda: gossip._service._channel is not old, 100)
+            old = gossip._service.channel
+            wire.hang_up(old.sock)
+            gossip._wait(lambda: gossip._service.channel is not old, 100)
         dist.barrier()
         workers = gossip.average_()
         said = gossip.statistics()

@@ -26,7 +26,7 @@ from unlocked.errors import SettingError
 from unlocked.gossip import AsyncGossip, topology
 from unlocked.gossip.distributed import server
 from unlocked.gossip.distributed.parameters import ModelVectors, list_trained
-from unlocked.gossip.distributed.wire import handshake, start_thread
+from unlocked.gossip.distributed.wire import handshake, hang_up, start_thread
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.reference import replay
 
@@ -334,7 +334,7 @@ def test_who_reads_nothing_keeps_nobody_waiting() -> None:
     channels[0].send("ping")
     assert channels[0].receive() == ["pong"]
     for channel in channels:
-        channel.hang_up()
+        hang_up(channel.sock)
 
 
 def test_the_model_keeps_its_memory() -> None:

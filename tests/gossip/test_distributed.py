@@ -1,5 +1,6 @@
 """Tests the building blocks of gossip between processes: vectors, averagings, messages and the key."""
 
+import io
 import json
 import pickle
 import socket
@@ -193,9 +194,8 @@ def test_averagings_conserve_the_sum(monkeypatch: pytest.MonkeyPatch, far: bool)
 
 
 @pytest.mark.parametrize("library", [True, False])
-def test_memory_without_memfd_create(monkeypatch: pytest.MonkeyPatch, library: bool) -> None:
-    """Without Python's function, that of the C library shares memory. Either way, unused pairs take up none."""
-    monkeypatch.delattr("os.memfd_create", raising=False)
+def test_memory_with_and_without_memfd_create(monkeypatch: pytest.MonkeyPatch, library: bool) -> None:
+    """Only a C library with this function shares memory. Either way, unused pairs take up none."""
     if not library:
         monkeypatch.setattr("ctypes.CDLL", lambda _: None)
     like = torch.empty(2**23)
@@ -291,7 +291,7 @@ def test_messages_are_plain_data() -> None:
     for sent, got in zip(arrays, values["x"], strict=True):
         np.testing.assert_array_equal(np.asarray(sent), got)
         assert np.asarray(sent).dtype == got.dtype
-    with pytest.raises(TypeError, match="no plain value"):
+    with pytest.raises(ValueError, match="allow_pickle"):
         there.send("word", print)
     heard: list[str] = []
 
@@ -303,12 +303,19 @@ def test_messages_are_plain_data() -> None:
 
     waiting = threading.Thread(target=listen)
     waiting.start()
-    here.hang_up()
+    wire.hang_up(here.sock)
     waiting.join(10)
     assert heard == ["the end"]
     with pytest.raises(OSError):  # noqa: PT011 - EPIPE or ECONNRESET
         there.send("word")
-    here.hang_up()
+    wire.hang_up(here.sock)
+
+
+def pack_array(array: np.ndarray, missing: int = 0) -> bytes:
+    """Return a message of one array, pickled if need be, without its last `missing` bytes."""
+    np.save(file := io.BytesIO(), array)
+    text, data = json.dumps([wire.ARRAY]).encode(), file.getvalue()[: file.tell() - missing]
+    return wire.SIZES.pack(len(text), len(data)) + text + data
 
 
 @pytest.mark.parametrize(
@@ -317,8 +324,8 @@ def test_messages_are_plain_data() -> None:
         wire.SIZES.pack(2**31, 0),
         wire.SIZES.pack(2, 2**60),
         wire.SIZES.pack(4, 0) + b"\xff\xfe\x00{",
-        wire.SIZES.pack(25, 0) + b'[{"array": ["f8", [9999]]}]'[:25],
-        wire.SIZES.pack(25, 8) + b'[{"array": ["O", [1]]}]   '[:25] + bytes(8),
+        pack_array(np.zeros(9), missing=8),
+        pack_array(np.array([print])),
     ],
 )
 def test_what_is_no_message_ends_a_connection(data: bytes) -> None:

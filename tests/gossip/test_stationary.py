@@ -92,6 +92,12 @@ def test_elsewhere_they_are_near(name: str) -> None:
     assert abs(found / exact - 1) > 1e-6
 
 
+def compute_measures(spectrum: Spectrum, constants: Constants, problems: list[Problem]) -> tuple[float, float]:
+    """Return the stationary consensus distance and loss difference, each summed over the problems."""
+    distances = np.array([stationary.consensus_distance(spectrum, constants, problem) for problem in problems])
+    return distances.sum(), distances @ [problem.curvature for problem in problems] / 2
+
+
 WITHOUT = {"lr": 0.05, "momentum": 0.0}
 CASES = [
     {"lr": 0.005, "momentum": 0.9, "strength": 1.0},
@@ -112,9 +118,7 @@ def test_the_simulator_agrees(case):
         if time > 300:
             late.append([metrics["consensus_distance"], float((source.a * offsets.square()).sum(1).mean() / 2)])
     problems = [Problem(a, lr=case["lr"], momentum=case["momentum"]) for a in source.a.tolist()]
-    expected = stationary.compute_stationary_measures(
-        Spectrum.of(topology.build("ring", 8)), engine.constants, problems
-    )
+    expected = compute_measures(Spectrum.of(topology.build("ring", 8)), engine.constants, problems)
     assert np.mean(late, 0) == pytest.approx(expected, rel=0.05)
 
 
@@ -173,10 +177,7 @@ def test_the_best_strength_is_the_best() -> None:
         problems = [Problem(a, 1.0, optima, 0.05) for a in (0.1, 0.5, 1.0)]
         best[optima] = stationary.best_strength(spectrum, problems)
         grid = np.geomspace(0.005, 16, 60)
-        costs = [
-            stationary.compute_stationary_measures(spectrum, Constants.accelerated(*spectrum.chi, c), problems)[1]
-            for c in grid
-        ]
+        costs = [compute_measures(spectrum, Constants.accelerated(*spectrum.chi, c), problems)[1] for c in grid]
         assert best[optima] == pytest.approx(grid[int(np.argmin(costs))], rel=0.2)
     assert best[0.0] < 0.1 < 1 < best[1.0]
     with pytest.raises(SettingError, match="no stationary state"):

@@ -135,16 +135,11 @@ def compute_forcing(drift: Array, gradient: Array, spread: Array, shares: Array,
     a = problem.curvature
     direction = gradient[:, 0] / problem.curvature
     mean = np.linalg.solve(drift, np.broadcast_to(a * direction[:, None], (*drift.shape[:2], 1)))[..., 0]  # mu
-    pull = -a * outer(direction, mean) * spread[:, None, None] ** 2
+    pull = -a * np.einsum("i,lj->lij", direction, mean) * spread[:, None, None] ** 2
     correlation = np.einsum("l,lk->k", shares * spread**2, mean)  # E[b z] of one worker
     cross = -a * np.outer(gradient @ correlation, direction)
     variance = problem.noise**2 + a**2 * (shares @ spread**2)
     return pull + pull.swapaxes(1, 2) + cross + cross.T + variance * np.outer(direction, direction)
-
-
-def outer(left: Array, right: Array) -> Array:
-    """Return outer products along the last axis."""
-    return left[..., :, None] * right[..., None, :]
 
 
 def solve_moments(
@@ -168,17 +163,6 @@ def solve_moments(
     return (solved[..., :-1] @ both + solved[..., -1]).reshape(modes, k, k)
 
 
-def compute_stationary_measures(
-    spectrum: Spectrum, constants: Constants, problems: Sequence[Problem]
-) -> tuple[float, float]:
-    """Return the stationary consensus distance and loss difference, each summed over several directions.
-
-    The latter is the workers' mean loss minus the loss of their average, which is half of curvature times distance.
-    """
-    distances = [consensus_distance(spectrum, constants, problem) for problem in problems]
-    return sum(distances), sum(p.curvature * d for p, d in zip(problems, distances, strict=True)) / 2
-
-
 def best_strength(spectrum: Spectrum, problems: Sequence[Problem], most: float = 16.0) -> float:
     """Return the strength of the gossip momentum with the smallest stationary loss difference, to a few percent.
 
@@ -196,7 +180,9 @@ def best_strength(spectrum: Spectrum, problems: Sequence[Problem], most: float =
         raise SettingError("problems", flat, "must have curvatures above 0")
 
     def cost(strength: float) -> float:
-        return compute_stationary_measures(spectrum, Constants.accelerated(chi1, chi2, strength), problems)[1]
+        """Return the workers' mean loss minus the loss of their average: half of curvature times distance."""
+        constants = Constants.accelerated(chi1, chi2, strength)
+        return sum(problem.curvature * consensus_distance(spectrum, constants, problem) for problem in problems) / 2
 
     low = chi2 / chi1
     high = most

@@ -91,13 +91,6 @@ def copy_buffers_(model: nn.Module, buffers: dict[str, Tensor]) -> None:
         buffer.copy_(buffers[name])
 
 
-def forward_in_bfloat16(model: nn.Module, images: Tensor) -> Tensor:
-    """Return a model's logits (batch, classes) in float32, while its layers multiply in bfloat16."""
-    with torch.autocast(images.device.type, torch.bfloat16):
-        logits: Tensor = model(images)
-    return logits.float()
-
-
 class Streams:
     """The endless order in which each worker goes through its part of the data.
 
@@ -168,8 +161,8 @@ class GradientSource:
 class Networks(GradientSource):
     """Gradients of the workers' networks on their data.
 
-    A single network serves all workers in turn: its parameters become views of the worker's row of `vectors`, its
-    buffers the worker's own BatchNorm statistics.
+    Each worker has a copy of `model` with its own BatchNorm statistics, whose parameters are views of its row of
+    `vectors`.
 
     Args:
         vectors: Parameters (n, d) at which `one` and `each` take gradients.
@@ -193,8 +186,12 @@ class Networks(GradientSource):
         self.data = data
         self.streams = streams
         self.clip = clip
-        self.model = copy_module(model).train()
-        _Alignment.ensure_(self.model)
+        self.modules: list[nn.Module] = []
+        for row in vectors:  # one at a time, because `bind` frees the memory of a copy's parameters
+            self.modules.append(module := copy_module(model).train())
+            bind(module, row)
+            _Alignment.ensure_(module)
+        self.model = self.modules[0]
         self.stacked_gradient = stacked_gradient(self.model)
         self.precision = precision
         self.chain = to_chain(self.model) if written_out and precision == "float32" else None
@@ -203,9 +200,7 @@ class Networks(GradientSource):
         self.parameters = list(self.model.parameters())
         self.worker_parameters = [split_like(row, self.parameters) for row in vectors]
         self.gradient_pieces = split_like(self.gradient, self.parameters)
-        self.named_buffers = dict(self.model.named_buffers())
-        self._statistics = [{name: b.clone() for name, b in self.named_buffers.items()} for _ in vectors]
-        self.bound_worker: int | None = None  # the worker whose parameters the network has
+        self._statistics = [dict(module.named_buffers()) for module in self.modules]
 
     @property
     def statistics(self) -> list[dict[str, Tensor]]:
@@ -217,7 +212,7 @@ class Networks(GradientSource):
         if self.chain is not None:
             loss = self.chain.gradient_of_pieces_(self.worker_parameters[worker], *batch, self.gradient_pieces)
         else:
-            loss, *gradients = self.differentiate(self.network(worker), *batch)
+            loss, *gradients = self.differentiate(self.modules[worker], *batch)
             foreach_copy_(self.gradient_pieces, gradients)
         return optim.clip_(self.gradient, self.clip), loss.detach()
 
@@ -229,18 +224,15 @@ class Networks(GradientSource):
 
     def loss(self, network: nn.Module, images: Tensor, labels: Tensor) -> Tensor:
         """Return the mean cross-entropy of a batch."""
-        logits = forward_in_bfloat16(network, images) if self.precision == "bfloat16" else network(images)
-        return cross_entropy(logits, labels)
+        if self.precision != "bfloat16":
+            return cross_entropy(network(images), labels)
+        with torch.autocast(images.device.type, torch.bfloat16):
+            logits = network(images)
+        return cross_entropy(logits.float(), labels)
 
     def network(self, worker: int) -> nn.Module:
-        """Return the network with a worker's parameters and BatchNorm statistics."""
-        if worker != self.bound_worker:
-            for parameter, piece in zip(self.parameters, self.worker_parameters[worker], strict=True):
-                parameter.data = piece
-            for name, buffer in self.named_buffers.items():
-                buffer.data = self._statistics[worker][name]
-            self.bound_worker = worker
-        return self.model
+        """Return the network of a worker."""
+        return self.modules[worker]
 
     def each(self, workers: list[int], steps: list[int]) -> Iterator[tuple[Tensor, Tensor]]:
         images, labels = self.streams.batches(self.data, workers, steps)
@@ -254,10 +246,9 @@ class Networks(GradientSource):
         return optim.clip_(gradients, self.clip), losses
 
     def restore(self, buffers: Sequence[dict[str, Tensor]]) -> None:
-        """Overwrite the workers' BatchNorm statistics."""
-        for statistics, saved in zip(self._statistics, buffers, strict=True):
-            for name, buffer in statistics.items():
-                buffer.copy_(saved[name])
+        """Overwrite the workers' `statistics`."""
+        for module, state in zip(self.modules, buffers, strict=True):
+            copy_buffers_(module, state)
 
 
 @dataclass(frozen=True)

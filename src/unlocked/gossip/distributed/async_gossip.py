@@ -159,7 +159,7 @@ class AsyncGossip:
         self._changed = self._vectors.changed  # its lock guards the following attributes
         self._counts: dict[str, Any] = {"steps": 0, "timed": 0, "seconds": 0.0}  # timed gradients, their seconds
         self._last_step_time: float | None = None  # None if the next gradient is not to be timed
-        self._seconds_waited = 0.0  # seconds
+        self._seconds_waited = 0.0
         self._distance = math.nan  # consensus distance in the last mean
         self.is_closed = self._sharing = self._is_reading = False
         self._joining = _guest is not None  # if so, its weights go into no mean
@@ -270,7 +270,7 @@ class AsyncGossip:
 
         self._averaging.change_layout(change)
         if self._service is not None:
-            self._service.say("about", start.describe_model(self._model, parameters))
+            self._service.say("about", {"layout": vectors.layout})
 
     def _after_step(self) -> None:
         """Handle a step of the optimiser."""
@@ -515,7 +515,7 @@ class AsyncGossip:
     def _count_trained_entries(self) -> int:
         """Return the length of x without the optimisers' copies of the weights, which their own states hold."""
         copies = {*self._copies.locate()}
-        return start.count_entries([p for p in self._vectors.parameters if p not in copies])
+        return sum(as_real(p).numel() for p in self._vectors.parameters if p not in copies)
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         """Load a `state` from `state_dict`, on each rank its own, before the first step. The model receives x."""
@@ -581,7 +581,19 @@ def _end_threads() -> None:
     join_threads(_EXIT_SECONDS)
 
 
-os.register_at_fork(after_in_child=_UNCLOSED.clear)
+def _close_inherited_sockets() -> None:
+    """Close the parent's connections in a forked process, such as a worker of a data loader.
+
+    Otherwise they would stay open if this process outlives its parent, and other workers would not notice the loss.
+    """
+    while _UNCLOSED:
+        gossip = _UNCLOSED.pop()
+        if gossip._service is not None:
+            for sock in (gossip._service.channel.sock, *gossip._averaging.list_sockets()):
+                sock.close()
+
+
+os.register_at_fork(after_in_child=_close_inherited_sockets)
 
 
 def check_state(state: dict[str, Any], length: int) -> None:

@@ -63,10 +63,9 @@ from unlocked.gossip.distributed.wire import (
     read,
     start_thread,
 )
-from unlocked.gossip.schedule import communications_owed, count_evenly
+from unlocked.gossip.schedule import BACKLOG, communications_owed, count_evenly
 
 LOG = logging.getLogger("unlocked.gossip")
-BACKLOG = 2.0  # gradients whose averagings may be due before they are dropped, or the training has to wait
 ASK = b"a"
 DONE = b"d"
 BUSY = b"b"
@@ -196,7 +195,7 @@ class Averaging:
         self._greeting = {peer: threading.Lock() for peer in self._weights}  # held during a handshake
         self._waiting: Request | None = None
         self._deferred_requests = 0  # number of neighbours whose requests have to wait
-        self._ended = self._renewing = self._advised = False
+        self._renewing = self._advised = False
         self._stopped = threading.Event()
 
     @property
@@ -216,6 +215,10 @@ class Averaging:
 
     def _streams(self) -> list[Stream]:
         return [link.stream for link in self.links.values() if link.stream is not None]
+
+    def list_sockets(self) -> list[socket.socket]:
+        """Return the listener, if there is one yet, and the sockets of all links."""
+        return [*filter(None, (self.listener, *(link.sock for link in self.links.values())))]
 
     # Set-up
 
@@ -246,7 +249,7 @@ class Averaging:
         while True:
             self._stopped.wait(pause)
             with self.changed:
-                if self._ended or peer in self.links or (place := self._places.get(peer)) is None:
+                if self.stop_reason or peer in self.links or (place := self._places.get(peer)) is None:
                     self._dialling.remove(peer)
                     return
             with contextlib.suppress(*CONNECTION_ERRORS):
@@ -257,8 +260,8 @@ class Averaging:
         """Wait up to `seconds` for neighbours among `peers` to connect. Return the missing ones (none after `stop`)."""
         neighbours = peers & self._weights.keys()
         with self.changed:
-            self.changed.wait_for(lambda: self._ended or neighbours <= self.links.keys(), seconds)
-            return [] if self._ended else sorted(neighbours - self.links.keys())
+            self.changed.wait_for(lambda: self.stop_reason or neighbours <= self.links.keys(), seconds)
+            return [] if self.stop_reason else sorted(neighbours - self.links.keys())
 
     def _welcome(self, sock: socket.socket, server: bool) -> None:
         """Make the handshake with a neighbour and start a thread that serves it. Close unauthenticated connections."""
@@ -275,7 +278,7 @@ class Averaging:
                 self._evict(peer)
                 link, greeted = self._greet(channel, peer, where)
                 with self.changed:
-                    if self._ended or self._renewing or greeting[0] is not self._memory_address:
+                    if self.stop_reason or self._renewing or greeting[0] is not self._memory_address:
                         raise EOFError("the handshake is out of date")
                     self._open_link(link, greeted, min(timeout, self.timeout) / 4)
         except (*CONNECTION_ERRORS, ValueError, KeyError):
@@ -381,7 +384,7 @@ class Averaging:
     def must_wait(self) -> bool:
         """Return whether too many averagings are due and one is under way. `changed` signals when this may change."""
         with self.changed:
-            if not self._paced or self._ended or self.owed <= self._most_owed:
+            if not self._paced or self.stop_reason or self.owed <= self._most_owed:
                 return False
             return self._waiting is not None or any(stream.due and stream.is_open for stream in self._streams())
 
@@ -405,7 +408,7 @@ class Averaging:
     def resume(self) -> None:
         """Take part in averagings again after `hold`, or for the first time."""
         with self.changed:
-            self.is_paused = self._ended
+            self.is_paused = bool(self.stop_reason)
             self._start_due_averagings()
             self._announce_status()
 
@@ -444,9 +447,8 @@ class Averaging:
         """End the gossip and all its connections at once."""
         self.stop("closed")
         with self.changed:
-            ends = [self.listener, *(link.sock for link in self.links.values())]
-        for sock in filter(None, ends):
-            hang_up(sock)
+            for sock in self.list_sockets():
+                hang_up(sock)
         if self.listener is not None:
             self.listener.close()
 
@@ -456,7 +458,6 @@ class Averaging:
         """End the gossip at once; `stop_reason` keeps the first reason."""
         with self.changed:
             self.stop_reason = self.stop_reason or reason
-            self._ended = True
             self._stopped.set()
             self._waiting = None
             self.pause()
@@ -516,7 +517,7 @@ class Averaging:
             link = links[self._partner]
             if link.stream is not None:
                 link.stream.ask()
-                self._owed = self._owed - 1
+                self._owed -= 1
                 self._partner = -1
                 continue
             number = min({*range(len(self._weights) + 1)} - {*self._abandoned_pairs.values()})
@@ -561,7 +562,7 @@ class Averaging:
             with self.cuda_stream_context():
                 if link.stream is not None:
                     link.stream.serve()
-                while not self._ended:
+                while not self.stop_reason:
                     self._handle_message(link, poll)
         except CONNECTION_ERRORS as error:
             reason = str(error) if isinstance(error, TimeoutError) else ""
@@ -599,9 +600,12 @@ class Averaging:
         if has_message:
             message = read(link.sock, 5)
             word = message[:1]
-            pair = int.from_bytes(message[1:], "little")
-            handlers = {ASK: self._on_request, DONE: self._on_done, BUSY: self._on_busy, REFUSED: self._on_refusal}
-            handlers[word](link, pair)
+            if word == ASK:
+                self._on_request(link, int.from_bytes(message[1:], "little"))
+            elif word in (DONE, BUSY, REFUSED):
+                self._on_reply(link, word)
+            else:
+                raise KeyError(word)
         if link.crossed is not None and self._get_request_to(link) is None:
             pair = link.crossed
             link.crossed = None
@@ -628,49 +632,32 @@ class Averaging:
             self._deferred_requests += 1
             idle = self.changed.wait_for(lambda: not self._waiting, self.timeout / 4)
             self._deferred_requests -= 1
-            self._answer(link, pair, idle, takes_part=not self.is_paused and version == self.vectors.weights_version)
-
-    def _answer(self, link: Link, pair: int, idle: bool, takes_part: bool) -> None:
-        """Average and reply `DONE` if possible, or else reply `BUSY` or `REFUSED`. The caller holds the lock."""
-        if idle and takes_part and link.theirs is not None:
-            self.vectors.answer(*link.theirs.pair(pair))
-            self._send(link, DONE, pair)
-            self._count_answered(link.peer)
-        else:
-            self._send(link, BUSY if takes_part else REFUSED, pair)
-        self._start_due_averagings()
-        self.changed.notify_all()
-
-    def _on_done(self, link: Link, _pair: int) -> None:
-        """Handle a `DONE`: complete the averaging that this worker started."""
-        if (waiting := self._get_request_to(link)) is None:
-            return
-        with self.changed:
-            self.vectors.average(*waiting.pair)
-            self._last_done = time.monotonic()
-            self._count_own(link, self._last_done - waiting.begun)
-            self._owed = max(0, self._owed - 1)
-            self._waiting = None
-            self._partner = -1
+            takes_part = not self.is_paused and version == self.vectors.weights_version
+            if idle and takes_part and link.theirs is not None:
+                self.vectors.answer(*link.theirs.pair(pair))
+                self._send(link, DONE, pair)
+                self._count_answered(link.peer)
+            else:
+                self._send(link, BUSY if takes_part else REFUSED, pair)
             self._start_due_averagings()
             self.changed.notify_all()
 
-    def _on_busy(self, link: Link, _pair: int) -> None:
-        """Handle a `BUSY`: retry after a short delay."""
-        self._cancel_request(link)
-        link.busy = True
-
-    def _on_refusal(self, link: Link, _pair: int) -> None:
-        """Handle a `REFUSED`: try another neighbour later, and meanwhile drop averagings beyond the backlog."""
+    def _on_reply(self, link: Link, word: bytes) -> None:
+        """End the request that this worker has sent."""
         with self.changed:
-            if self._cancel_request(link):
+            if (waiting := self._get_request_to(link)) is None:  # the gossip has ended
+                return
+            self._waiting = None
+            if word == DONE:
+                self.vectors.average(*waiting.pair)
+                self._last_done = time.monotonic()
+                self._count_own(link, self._last_done - waiting.begun)
+                self._owed = max(0, self._owed - 1)
                 self._partner = -1
+                self._start_due_averagings()
+            elif word == BUSY:  # retry after a short delay
+                link.busy = True
+            else:  # refused: try another neighbour later, and meanwhile drop averagings beyond the backlog
                 self._owed = min(self._owed, self._most_owed)
-
-    def _cancel_request(self, link: Link) -> bool:
-        """Cancel the request to this neighbour. Return whether there was one."""
-        with self.changed:
-            if is_pending := self._get_request_to(link) is not None:
-                self._waiting = None
-                self.changed.notify_all()
-            return is_pending
+                self._partner = -1
+            self.changed.notify_all()

@@ -2,11 +2,9 @@
 
 import contextlib
 import math
-import os
 import socket
 import threading
 import time
-import weakref
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any
@@ -24,13 +22,13 @@ from unlocked.gossip.distributed.wire import (
     Channel,
     ProtocolError,
     handshake,
+    hang_up,
     limit_silence,
     start_thread,
 )
 
 SECONDS_BETWEEN_REPORTS = 0.1  # shortest interval between two reports of gradient times
 MAX_REFUSALS = 30  # tries to connect again after which the worker's rank is taken to belong to another process
-CLIENTS = weakref.WeakSet["Client"]()  # all clients of this process
 
 
 @dataclass(frozen=True)
@@ -81,7 +79,7 @@ class Client:
         self.lost = dict[int, str]()  # reasons by lost rank
         self.failure = ""  # why the service is gone for good, if so
         self.verdict: Verdict | None = None  # on the last request for a mean, once received
-        self._channel = channel
+        self.channel = channel
         self._averaging = averaging
         self._host = host
         self._sample = sample
@@ -100,7 +98,6 @@ class Client:
         self.closing = threading.Event()
         limit_silence(channel.sock)
         self._listener = start_thread(self._listen)
-        CLIENTS.add(self)
 
     def invitation(self) -> str:
         """Return host and port of the service and the key in hexadecimal, separated by spaces."""
@@ -115,7 +112,7 @@ class Client:
     def say(self, *message: Any) -> None:
         """Send a message to the service. If the connection is lost, do nothing: the listening thread handles that."""
         with contextlib.suppress(*CONNECTION_ERRORS):
-            self._channel.send(*message)
+            self.channel.send(*message)
 
     def mean(self, word: str, seconds: float) -> tuple[Verdict, Result | None]:
         """Request a mean by `share` or `ask` (see `server`), and wait for it as long as the service answers."""
@@ -124,7 +121,7 @@ class Client:
             if not averaging.changed.wait_for(lambda: self._connected or self.failure, averaging.timeout):
                 return Verdict("the gossip service is out of reach"), None
             self.verdict = None
-            self._request_number = self._request_number + 1
+            self._request_number += 1
             self._heard = time.monotonic()
         self.say(word, self._request_number, seconds, averaging.timeout)
         try:
@@ -138,7 +135,7 @@ class Client:
                 verdict = self.verdict
                 result = self._result
                 self._result = None
-                self._request_number = self._request_number + 1  # a later verdict is ignored
+                self._request_number += 1  # a later verdict is ignored
             if result is None:
                 self.say("withdraw")
         return verdict or Verdict(self.failure or "the gossip service does not answer"), result
@@ -152,7 +149,7 @@ class Client:
         if apart := {*verdict.apart} - self._apart:
             warn_of_unequal_tensors(self._averaging.rank, apart)
         self._missing = missing
-        self._apart = self._apart | apart
+        self._apart |= apart
 
     def report(self, gradients: int, seconds: float) -> None:
         """Report a step, with the number of gradients so far and the seconds that they took.
@@ -178,7 +175,7 @@ class Client:
     def close(self) -> None:
         """Close the connection."""
         with self._averaging.changed:
-            self._channel.hang_up()
+            hang_up(self.channel.sock)
             connected = self._connected
         if connected:  # otherwise the thread ends after its current try to connect
             self._listener.join()
@@ -191,7 +188,7 @@ class Client:
                 self._connected = False
                 for attempt in [*self._reductions]:
                     self._follow_mean("over", attempt)
-            self._channel.close()
+            self.channel.close()
             reason = reason or self._connect_again()
         if not self.closing.is_set():
             with self._averaging.changed:
@@ -202,7 +199,7 @@ class Client:
     def _handle_messages(self) -> str:
         """Handle messages until the connection ends. Return why the service cannot be used again, or ""."""
         try:
-            while (message := self._channel.receive())[0] != "failed":
+            while (message := self.channel.receive())[0] != "failed":
                 with self._averaging.changed:
                     self._heard = time.monotonic()
                     self._handle_message(*message)
@@ -241,55 +238,53 @@ class Client:
             if self.closing.is_set():
                 channel.close()
                 return "closed"
-            self._channel = channel
+            self.channel = channel
             self._connected = True
             self._unanswered = False
             self.verdict = self.verdict or Verdict("its connection to the gossip service was broken")
             for rank, host, port in places:
-                self._track_worker("joined", rank)
-                self._track_worker("place", rank, host, port)
+                self._handle_message("joined", rank)
+                self._handle_message("place", rank, host, port)
             self._averaging.changed.notify_all()
         self.announce(self._port)
         return ""
 
-    def _handle_message(self, word: str, *values: Any) -> None:
-        if word in ("show", "plan", "over"):
-            self._follow_mean(word, *values)
-        elif word in ("lost", "joined", "place"):
-            self._track_worker(word, *values)
-        elif word == "mean" and values[0] == self._request_number:
-            self.verdict = Verdict(**values[1])
-            self._result = self._results.get(self.verdict.attempt)
-        elif word == "probe":
-            self.say("alive")
-        elif word == "unit":
-            vectors = self._averaging.vectors
-            vectors.unit = values[0] or vectors.unit
-            vectors.share = values[1]
-            self._unanswered = False
+    def _handle_message(self, *message: Any) -> None:
+        """Handle one of the messages that `server` describes. The caller must hold the lock."""
+        averaging = self._averaging
+        match message:
+            case "joined", rank:
+                self.workers.add(rank)
+                self.lost.pop(rank, None)
+            case "lost", rank, reason:
+                self.lost[rank] = reason
+                averaging.locate(rank, None)
+            case "place", rank, host, port:
+                averaging.locate(rank, (host, port))
+            case "unit", seconds, share:
+                averaging.vectors.unit = seconds or averaging.vectors.unit
+                averaging.vectors.share = share
+                self._unanswered = False
+            case ("probe",):
+                self.say("alive")
+            case _:
+                self._follow_mean(*message)
 
-    def _track_worker(self, word: str, rank: int, *values: Any) -> None:
-        """Note that a worker is lost, has joined, or has a new address."""
-        if word == "joined":
-            self.workers.add(rank)
-            self.lost.pop(rank, None)
-        elif word == "lost":
-            self.lost[rank] = values[0]
-            self._averaging.locate(rank, None)
-        else:
-            self._averaging.locate(rank, (values[0], values[1]))
-
-    def _follow_mean(self, word: str, attempt: int, plan: Any = None) -> None:
+    def _follow_mean(self, *message: Any) -> None:
         """Follow the service through the stages of a mean, which `means` describes."""
-        if word == "show":
-            reduction = Reduction(self._host, self._averaging.key, self._averaging.timeout)
-            self._reductions[attempt] = reduction, start_thread(self._contribute, attempt, reduction)
-        elif word == "plan" and attempt in self._reductions:
-            self._reductions[attempt][0].plans.put(Plan(**plan))
-        elif word == "over":
-            self._results.pop(attempt, None)
-            if attempt in self._reductions:
-                self._reductions.pop(attempt)[0].abort()
+        match message:
+            case "show", attempt:
+                reduction = Reduction(self._host, self._averaging.key, self._averaging.timeout)
+                self._reductions[attempt] = reduction, start_thread(self._contribute, attempt, reduction)
+            case "plan", attempt, plan if attempt in self._reductions:
+                self._reductions[attempt][0].plans.put(Plan(**plan))
+            case "mean", request, verdict if request == self._request_number:
+                self.verdict = Verdict(**verdict)
+                self._result = self._results.get(self.verdict.attempt)
+            case "over", attempt:
+                self._results.pop(attempt, None)
+                if attempt in self._reductions:
+                    self._reductions.pop(attempt)[0].abort()
 
     def _contribute(self, attempt: int, reduction: Reduction) -> None:
         """Do this worker's part in an attempt at a mean."""
@@ -317,19 +312,3 @@ class Client:
             self.say("broken", attempt, format_with_type(error))
         finally:
             reduction.close()
-
-
-def close_inherited_sockets() -> None:
-    """Close the parent's connections in a forked process, such as a worker of a data loader.
-
-    Otherwise they would stay open if this process outlives its parent, and other workers would not notice the loss.
-    """
-    for client in CLIENTS:
-        averaging = client._averaging
-        for sock in filter(
-            None, (client._channel.sock, averaging.listener, *(link.sock for link in averaging.links.values()))
-        ):
-            sock.close()
-
-
-os.register_at_fork(after_in_child=close_inherited_sockets)

@@ -83,9 +83,7 @@ class Memory:
 
 def _create_memory_file() -> int:
     """Create a file in memory and return its descriptor, or -1 on systems that have no such files."""
-    if hasattr(os, "memfd_create"):
-        return os.memfd_create("gossip")
-    create = getattr(ctypes.CDLL(None), "memfd_create", None)  # Python from conda-forge lacks it even on Linux
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)  # Python from conda-forge lacks `os.memfd_create`
     return -1 if create is None else int(create(b"gossip", CLOSE_ON_EXEC))
 
 

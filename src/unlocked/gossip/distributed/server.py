@@ -65,12 +65,12 @@ class Service:
             "timed": self._on_step_time,
             "share": self._on_share,
             "ask": self._on_ask,
-            "ping": self._on_ping,
+            "ping": lambda rank: self.say(rank, "pong"),
             "alive": lambda _rank: None,
             "withdraw": self._on_withdraw,
-            "leave": self._on_leave,
+            "leave": partial(self._lose, reason="ended"),
             "place": self._on_place,
-            "about": self._on_about,
+            "about": lambda _rank, settings: self._settings.update(settings),
             "join": self._on_join,
         }
         self.handlers |= {word: partial(self._reply, word) for word in ("shown", "done", "broken")}
@@ -127,6 +127,7 @@ class Service:
                         self.heard[rank] = time.monotonic()
                         if rank in self.here:
                             self.handlers[message[0]](rank, *message[1:])
+                        self.changed.notify_all()
             with self.changed:
                 if rank in self.here and self._outboxes[rank] is queue:  # otherwise it has left, or connected again
                     self._lose(rank, "lost its connection")
@@ -142,9 +143,6 @@ class Service:
         self._stepped[rank] = time.monotonic()
         gradients, seconds = map(sum, zip(*self._times.values(), strict=True))
         self.say(rank, "unit", seconds / max(1, gradients), min(self._shares.values()))
-
-    def _on_leave(self, rank: int) -> None:
-        self._lose(rank, "ended")
 
     def _lose(self, rank: int, reason: str) -> None:
         self.here.remove(rank)
@@ -163,9 +161,6 @@ class Service:
         self._places[rank] = host, port
         for other in self.here - {rank}:
             self.say(other, "place", rank, host, port)
-
-    def _on_about(self, _rank: int, settings: Any) -> None:
-        self._settings |= settings
 
     def _on_join(self, rank: int, is_new: bool) -> None:
         if is_new:
@@ -186,26 +181,19 @@ class Service:
         if not gathering:
             self._means.append(means.Mean(self.say, sharing=True))
         (gathering or self._means)[-1].add(rank, request, seconds, timeout, time.monotonic())
-        self.changed.notify_all()
 
     def _on_ask(self, rank: int, request: int, seconds: float, timeout: float) -> None:
         self._means.append(means.Mean(self.say, sharing=False))
         self._means[-1].add(rank, request, seconds, timeout, time.monotonic())
-        self.changed.notify_all()
 
     def _reply(self, word: str, rank: int, attempt: int, value: Any) -> None:
         for mean in self._means:
             if mean.attempt == attempt:
                 mean.hear(rank, word, value)
-        self.changed.notify_all()
-
-    def _on_ping(self, rank: int) -> None:
-        self.say(rank, "pong")
 
     def _on_withdraw(self, rank: int) -> None:
         for mean in self._means:
             mean.withdraw(rank)
-        self.changed.notify_all()
 
 
 def send_queued(channel: Channel, queue: SimpleQueue[tuple[Any, ...]]) -> None:

@@ -23,7 +23,7 @@ from unlocked.gossip.distributed import buffers, server
 from unlocked.gossip.distributed.averaging import Averaging
 from unlocked.gossip.distributed.client import Client, request_welcome, warn_of_unequal_tensors
 from unlocked.gossip.distributed.means import compare_tensors
-from unlocked.gossip.distributed.parameters import as_real, hash_layout, list_frozen, local_shard
+from unlocked.gossip.distributed.parameters import hash_layout, list_frozen, local_shard
 from unlocked.gossip.distributed.wire import (
     CONNECTION_ERRORS,
     KEY,
@@ -50,11 +50,7 @@ def parse_timeout(timeout: float | timedelta) -> float:
 def check_numbers(least: int = 1, **numbers: Any) -> None:
     """Raise `SettingError` unless all arguments are whole numbers of at least `least`."""
     for name, number in numbers.items():
-        try:
-            is_whole = not isinstance(number, str) and float(number).is_integer() and number >= least
-        except TypeError, ValueError:
-            is_whole = False
-        if not is_whole:
+        if not (isinstance(number, Real) and float(number).is_integer() and float(number) >= least):
             raise SettingError(name, number, f"must be a whole number, at least {least}")
 
 
@@ -200,7 +196,7 @@ class Group:
 
     def agree(self, model: nn.Module, parameters: list[Tensor], settings: Any) -> None:
         """Check that all ranks have the same settings, and copy rank 0's model to all."""
-        self._about = settings | describe_model(model, parameters)
+        self._about = settings | {"layout": hash_layout(parameters, model)}
         agree(model, parameters, settings, self._group)
 
     def service(self, here: str) -> tuple[Channel, bytes]:
@@ -247,27 +243,22 @@ class Guest:
             raise SettingError("invitation", invitation[:9], "must be what AsyncGossip.invitation() returned") from None
         self.rank = rank
         end = time.monotonic() + seconds
-        while (welcome := self._request_join(*address)) is None:
+        while True:
+            self._channel = connect_to_service(*address, self._key, rank, invited=True)
+            if (welcome := request_welcome(self._channel, is_new=True)) is not None:
+                break
             if time.monotonic() > end:
                 raise SettingError("rank", rank, "must be a worker's that is not there")
             time.sleep(0.5)
         self.settings, places = welcome
         self.size = self.settings["workers"]
-        self._length = self.settings.pop("parameters")
         self._layout = self.settings.pop("layout")
         self._places = {peer: (host, port) for peer, host, port in places}
         if not 0 <= rank < self.size:
             raise SettingError("rank", rank, f"must be one of {self.size} workers: 0 to {self.size - 1}")
 
-    def _request_join(self, host: str, port: int) -> tuple[dict[str, Any], list[Any]] | None:
-        """Ask the service to join. Return its settings and the workers' addresses, or None if it refuses this rank."""
-        self._channel = connect_to_service(host, port, self._key, self.rank, invited=True)
-        return request_welcome(self._channel, is_new=True)
-
     def agree(self, model: nn.Module, parameters: list[Tensor], _settings: Any) -> None:
-        """Check that the model has as many trained parameters as the others'. It gets their values later."""
-        if (count := count_entries(parameters)) != self._length:
-            raise SettingError("model", f"{count} to train", f"must be the other workers', which trains {self._length}")
+        """Check that the model trains the same parameters as the others'. It gets their values later."""
         if hash_layout(parameters, model) != self._layout:
             raise SettingError("model", "its parameters", "must have the other workers' shapes, types and strides")
 
@@ -282,13 +273,3 @@ class Guest:
             averaging.locate(peer, place)
         averaging.wait_for_neighbours({*self._places}, averaging.timeout)
         return {*self._places, self.rank}
-
-
-def describe_model(model: nn.Module, parameters: list[Tensor]) -> dict[str, Any]:
-    """Return what a worker that joins has to know of the model."""
-    return {"parameters": count_entries(parameters), "layout": hash_layout(parameters, model)}
-
-
-def count_entries(parameters: list[Tensor]) -> int:
-    """Return the number of values in x."""
-    return sum(p.numel() for p in map(as_real, parameters))

@@ -154,7 +154,7 @@ class Vectors:
                 self.count(self.mix(self._copy_and_average, into, received.to(self.x.device)))
             else:
                 self.mix(copy_x, into, fresh=True)
-                self._move(into, received)
+                self.average(into, received)
 
     def average(self, sent: Tensor, received: Tensor) -> None:
         """Average with the vector `received`, which a neighbour returned for the vector `sent`.
@@ -164,11 +164,8 @@ class Vectors:
         With `released` dynamics, x moves by the difference between its current value and the neighbour's vector.
         """
         with self.locked():
-            self._move(sent, received)
-
-    def _move(self, sent: Tensor, received: Tensor) -> None:
-        self.moves += 1
-        self.count(self.mix(self._average_part, sent.to(self.x.device), received.to(self.x.device)))
+            self.moves += 1
+            self.count(self.mix(self._average_part, sent.to(self.x.device), received.to(self.x.device)))
 
     def _copy_and_average(self, x: Tensor, x_tilde: Tensor, into: Tensor, received: Tensor) -> float:
         into.copy_(x)

@@ -1,10 +1,9 @@
 """Messages between processes over sockets, after both ends have proved that they know a shared key.
 
-A message consists of its type (`word` in the code) and values. It is sent as JSON, followed by the raw bytes of arrays,
-of which the JSON contains only the dtypes and shapes. Messages are plain data; nothing in them is ever executed. Their
-sizes are sent first and are limited, so an invalid message ends its connection but does no other harm. Until the other
-end has proved that it knows the key, only a challenge and a proof of fixed length are read from it. Nothing is
-encrypted.
+A message consists of its type (`word` in the code) and values. It is sent as JSON, followed by its arrays in NumPy's
+`.npy` format, without pickle. Messages are plain data; nothing in them is ever executed. Their sizes are sent first and
+are limited, so an invalid message ends its connection but does no other harm. Until the other end has proved that it
+knows the key, only a challenge and a proof of fixed length are read from it. Nothing is encrypted.
 """
 
 import contextlib
@@ -12,6 +11,7 @@ import dataclasses
 import fcntl
 import hashlib
 import hmac
+import io
 import json
 import os
 import secrets
@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from numpy.lib.format import read_array, write_array
 
 from unlocked.errors import SettingError
 
@@ -40,6 +41,7 @@ NONCE = DIGEST = 32  # bytes
 SIZES = struct.Struct("<IQ")  # bytes of the JSON, bytes of all arrays
 MAX_TEXT_BYTES = 2**24  # largest sizes that are accepted
 MAX_ARRAY_BYTES = 2**38
+ARRAY = {"array": "follows"}  # stands for an array in the JSON
 
 
 class ProtocolError(EOFError):
@@ -219,23 +221,18 @@ class Channel:
 
         Values can be anything that JSON can represent, dataclasses (received as dicts), arrays and CPU tensors.
         """
-        arrays: list[np.ndarray] = []
+        arrays = io.BytesIO()
 
         def plain(value: Any) -> Any:
             if dataclasses.is_dataclass(value) and not isinstance(value, type):
                 return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
-            array = np.asarray(value)
-            if array.dtype.hasobject:
-                raise TypeError(f"no plain value: {value!r}")
-            arrays.append(np.ascontiguousarray(array))
-            return {"array": [array.dtype.str, array.shape]}
+            write_array(arrays, np.asarray(value), allow_pickle=False)
+            return ARRAY
 
         text = json.dumps([word, *values], default=plain).encode()
-        size = sum(array.nbytes for array in arrays)
         with self._sending:
-            self.sock.sendall(SIZES.pack(len(text), size) + text)
-            for array in arrays:
-                self.sock.sendall(array.reshape(-1).view(np.uint8).data if array.size else b"")
+            send(self.sock, SIZES.pack(len(text), arrays.tell()) + text)
+            send(self.sock, arrays.getbuffer())
 
     def receive(self) -> Any:
         """Wait for the next message and return it as [word, *values]."""
@@ -245,29 +242,15 @@ class Channel:
         text = read(self.sock, length)
         data = np.empty(size, np.uint8).data
         recv_exact(self.sock, data)
+        arrays = io.BytesIO(data)
 
-        def arrays(fields: dict[str, Any]) -> Any:
-            """Replace the dtype and shape of an array by the array itself, taken from the start of `data`."""
-            nonlocal data
-            if fields.keys() != {"array"}:
-                return fields
-            kind = np.dtype(fields["array"][0])
-            shape = tuple(fields["array"][1])
-            if kind.hasobject:
-                raise ValueError("an array of objects")
-            size = kind.itemsize * int(np.prod(shape, dtype=np.int64))
-            taken = data[:size]
-            data = data[size:]
-            return np.frombuffer(taken, kind).reshape(shape)
+        def restore(fields: dict[str, Any]) -> Any:
+            return read_array(arrays, allow_pickle=False) if fields == ARRAY else fields
 
         try:
-            return json.loads(text, object_hook=arrays)
-        except (ValueError, TypeError) as error:
+            return json.loads(text, object_hook=restore)
+        except (ValueError, TypeError, MemoryError) as error:
             raise ProtocolError("a message is none") from error
-
-    def hang_up(self) -> None:
-        """End the connection. A thread that is waiting in `receive`, at either end, gets an `EOFError`."""
-        hang_up(self.sock)
 
     def close(self) -> None:
         """Close the socket. No other thread may be in `receive`; `hang_up` ends such a wait."""

@@ -33,8 +33,6 @@ class GossipAccelerator(Accelerator):
         super().__init__(*arguments, **options)
         if self.num_processes > 1:
             raise SettingError("num_processes", self.num_processes, "must be 1: create no other Accelerator before")
-        if self.dispatch_batches and self.workers > 1:
-            raise SettingError("dispatch_batches", True, "must be False: workers would wait for rank 0's batches")
         self.project_configuration.project_dir = self._folder_of_rank(self.project_dir)
         self._gossip: AsyncGossip | None = None
         self._restored: dict[str, Any] | None = None

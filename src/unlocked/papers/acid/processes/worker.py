@@ -8,7 +8,6 @@ import socket
 import threading
 import time
 import traceback
-import warnings
 from collections.abc import Callable
 from datetime import timedelta
 from typing import Any
@@ -258,9 +257,7 @@ class AllReduceWorker(Worker):
         self._gradient = torch.zeros_like(self.vectors.x)
         model = self.networks.network(0)
         bind(model, self.vectors.read, self._gradient)
-        with warnings.catch_warnings():  # `broadcast_buffers` is deprecated, but its successor shares them at first
-            warnings.simplefilter("ignore", FutureWarning)
-            self._parallel = DistributedDataParallel(model, broadcast_buffers=False)
+        self._parallel = DistributedDataParallel(model, init_sync=False, forward_sync_buffers=False)
         return []
 
     def compute_gradient(self, step: int) -> tuple[Tensor, float]:
