@@ -518,7 +518,7 @@ def come_later(rank: int, options: dict[str, Any]) -> dict[str, Any]:
     dist.barrier()
     if rank == 2:
         before = gossip.statistics()["lost"]
-        ours = [joined(invitation, 2), joined(invitation, 3)]
+        ours = [joined_at_second_try(invitation, 2), joined(invitation, 3)]
         result = {"lost": before, "joined": values(ours[0][0])}
         try:
             joined(invitation, 0, timeout=0.5)
@@ -547,3 +547,13 @@ def joined(invitation: str, rank: int, timeout: float = 30.0) -> Any:
     model = network(7)
     optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
     return model, AsyncGossip.join(invitation, rank, model, optimizer, timeout=timeout, wait=True)
+
+
+def joined_at_second_try(invitation: str, rank: int) -> Any:
+    """Join after a try with another model, whose refusal is still being handled."""
+    smaller = network(7)[:1]
+    try:
+        AsyncGossip.join(invitation, rank, smaller, torch.optim.SGD(smaller.parameters()))
+    except SettingError:
+        return joined(invitation, rank)
+    raise AssertionError("a worker has joined with another model")

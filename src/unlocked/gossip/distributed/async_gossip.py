@@ -215,12 +215,11 @@ class AsyncGossip:
             MachineError: if the mean of the others cannot be formed.
         """
         guest = start.Guest(invitation, rank, start.parse_timeout(options.get("timeout", 60.0)))
-        gossip = cls(model, optimizer, **{**guest.settings, **options}, _guest=guest)
-        try:
+        with contextlib.ExitStack() as on_error:  # the service would take the rank for occupied
+            on_error.callback(guest.channel.close)
+            gossip = on_error.enter_context(cls(model, optimizer, **{**guest.settings, **options}, _guest=guest))
             gossip._reset_to(gossip._request_mean("ask", gossip.timeout)[1])
-        except MachineError:
-            gossip.close()
-            raise
+            on_error.pop_all()
         gossip._joining = False
         return gossip
 

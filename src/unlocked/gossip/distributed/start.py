@@ -244,8 +244,8 @@ class Guest:
         self.rank = rank
         end = time.monotonic() + seconds
         while True:
-            self._channel = connect_to_service(*address, self._key, rank, invited=True)
-            if (welcome := request_welcome(self._channel, is_new=True)) is not None:
+            self.channel = connect_to_service(*address, self._key, rank, invited=True)
+            if (welcome := request_welcome(self.channel, is_new=True)) is not None:
                 break
             if time.monotonic() > end:
                 raise SettingError("rank", rank, "must be a worker's that is not there")
@@ -264,7 +264,7 @@ class Guest:
 
     def service(self, _here: str) -> tuple[Channel, bytes]:
         """Return the channel to the service, which is already open, and the shared key."""
-        return self._channel, self._key
+        return self.channel, self._key
 
     def meet(self, averaging: Averaging, here: str, service: Client) -> set[int]:
         """Connect to the neighbours that are connected to the service. Return all connected ranks."""
