@@ -234,6 +234,14 @@ def test_a_part_that_changes_its_inputs_does_not_change_what_others_read(place: 
     torch.testing.assert_close((found.gradients, found.losses), (right.gradients, right.losses), rtol=0, atol=0)
 
 
+def test_a_hook_that_changes_what_others_read_is_refused() -> None:
+    net = dense_net(nn.Linear(4, 4), nn.Linear(4, 4), nn.Linear(4, 4))
+    net.blocks[1].register_forward_pre_hook(lambda _, arguments: arguments[0].relu_())
+    with pytest.raises(SettingError) as refusal:
+        estimate(*net.everything(), Method("local", "local"))
+    assert refusal.value.setting == "block"
+
+
 def test_a_resnet_of_torchvision_is_cut_at_stages_and_between_their_blocks() -> None:
     model = resnet18(num_classes=7).eval()
     blocks, classifier = split(model, at=["layer1", "layer2.1", "layer4", "avgpool"])

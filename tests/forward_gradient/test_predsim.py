@@ -20,7 +20,7 @@ def with_predsim(net):
 
 
 def loss_of(head, outputs, labels):
-    return passes.run_head(head, outputs, labels, cross_entropy, gradient=True, train=True, update=False)
+    return passes.run_head(head, outputs, labels, cross_entropy, gradient=True, train=True)
 
 
 def test_the_loss_is_as_defined():

@@ -35,7 +35,7 @@ def describe_share(stage: ForwardGradient, model: nn.Module | None) -> Share:
     named = required or {name: p for origin in list_origins([stage]) for name, p in origin.parameters.items()}
     stage_parameters = {*stage.parameters()}
     held = {name for name, parameter in named.items() if parameter in stage_parameters}
-    chain = [*stage.blocks, stage.auxiliaries[-1]] if stage.relay.is_last else stage.blocks
+    chain = [*stage.blocks, stage.auxiliaries[-1]] if stage.is_last else stage.blocks
     positions = [(origin.index, origin.blocks) for origin in list_origins(chain)]
     return Share(positions, held, {name for name in held if named[name].requires_grad}, {*required})
 

@@ -18,7 +18,7 @@ as its estimate is made.
 import functools
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -36,7 +36,6 @@ from unlocked.forward_gradient.measures import Measured, Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import BlockPass, HeadPass, Loss, Tensors
 from unlocked.forward_gradient.projection import EPSILON, coefficient
-from unlocked.forward_gradient.relay import Relay
 from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.spaces import Vector
 from unlocked.registry import check_shape, is_users
@@ -97,7 +96,6 @@ def estimate(
     probes: Sequence[nn.Module] | None = None,
     guess_states: Sequence[dict[Any, Any]] | None = None,
     cosines: bool = False,
-    _relay: Relay | None = None,
 ) -> Estimate:
     """Estimate the gradient of every parameter on one batch, without changing anything.
 
@@ -139,30 +137,9 @@ def estimate(
     Raises:
         SettingError: If the arguments cannot work; the message gives the reason.
     """
-    estimation = _Estimation(
-        blocks,
-        passes.fill_absent(auxiliaries),
-        guess_auxiliaries,
-        inputs,
-        labels,
-        method,
-        loss,
-        measure,
-        update_statistics,
-        precision,
-        noise or guesses.make_noise_sampler(method.distribution, generator),
-        probes or (),
-        guess_states or (),
-        _relay or Relay(),
-        measures.Cosines() if cosines else None,
-    )
-    notes = estimation.check()
-    # not only in the forward passes, since checkpoints repeat those during the backward passes
-    frozen = (
-        [] if update_statistics else [*blocks, *estimation.auxiliaries, *(guess_auxiliaries or ()), *(probes or ())]
-    )
-    with torch.enable_grad(), never_reentrant(), passes.frozen_statistics(*frozen), estimation.enter_mode():
-        return estimation.run(notes)
+    net = RepeatedPasses(blocks, passes.fill_absent(auxiliaries), inputs, labels, loss, method, guess_auxiliaries)
+    draw = noise or guesses.make_noise_sampler(method.distribution, generator)
+    return Estimation(net, draw, measure, update_statistics, precision, probes or (), guess_states or (), cosines).run()
 
 
 def check_one_per_block(name: str, nets: Sequence[Any], blocks: Sequence[nn.Module]) -> None:
@@ -178,38 +155,32 @@ def check_probes(probes: Sequence[nn.Module], blocks: Sequence[nn.Module]) -> No
 
 
 @dataclass
-class _Estimation:
-    """The state of one call of `estimate`."""
+class Estimation:
+    """One call of `estimate`, which explains the options. A `Stage` extends the public methods to send messages."""
 
-    blocks: Sequence[nn.Module]
-    auxiliaries: Sequence[nn.Module]
-    guess_auxiliaries: Sequence[nn.Module] | None
-    inputs: Tensor
-    labels: Any
-    method: Method
-    loss: Loss
-    measure: bool
-    update_statistics: bool
-    precision: str
+    net: RepeatedPasses
     draw: Draw
-    probes: Sequence[nn.Module]
-    guess_states: Sequence[dict[Any, Any]]
-    relay: Relay
-    cosines: measures.Cosines | None
+    measure: bool = False
+    update_statistics: bool = False
+    precision: str = "float32"
+    probes: Sequence[nn.Module] = ()
+    guess_states: Sequence[dict[Any, Any]] = ()
+    needs_cosines: bool = False
 
     def __post_init__(self) -> None:
-        method = self.method
+        net = self.net
+        self.method = method = net.method
         self.space = spaces.select_space(method)
-        self._check_nets()
-        has_no_classifier = self.relay.is_last and isinstance(self.auxiliaries[-1], passes.Absent)
+        self._check_arguments()
+        has_no_classifier = net.has_last_block and isinstance(net.auxiliaries[-1], passes.Absent)
         if has_no_classifier:
             # The exact gradient goes to a further block, which has no parameters.
-            self.blocks = [*self.blocks, nn.Identity()]
-            self.auxiliaries = [*self.auxiliaries, nn.Identity()]
-        if method.is_projected and self.relay.is_last and self.relay.offset + len(self.blocks) == 1:
+            net.blocks = [*net.blocks, nn.Identity()]
+            net.auxiliaries = [*net.auxiliaries, nn.Identity()]
+        self.last = len(net.blocks) - 1 if net.has_last_block else len(net.blocks)
+        if method.is_projected and net.offset + self.last == 0:
             right = "would be backpropagation, as the last block is exact: cut the net, or pass [model] and [None]"
             raise SettingError("blocks", 1, right)
-        self.last = len(self.blocks) - 1 if self.relay.is_last else len(self.blocks)
         is_measured = self.measure and method.trains_blocks
         self.is_exact = not (method.is_projected or is_measured)  # parameters get the target itself, not a projection
         self.forms_target = method.mode == "projection" or is_measured
@@ -222,11 +193,6 @@ class _Estimation:
         self.backpropagates_next_loss = method.trains_blocks and method.of_target.uses_next and self.forms_target
         # without a classifier, finite differences need no more of the net's loss than its value
         self.differentiates_loss = self.forms_target or not has_no_classifier or method.mode == "forward_mode"
-        self.repeated = RepeatedPasses(
-            *(self.blocks, self.auxiliaries, self.inputs, self.labels, self.loss, method),
-            guess_auxiliaries=self.guess_auxiliaries,
-            offset=self.relay.offset,
-        )
         self.head_passes: dict[int, HeadPass] = {}
         self.probe_passes: dict[int, HeadPass] = {}
         self.gradients: Tensors = {}
@@ -234,46 +200,59 @@ class _Estimation:
         self.true_gradients: Tensors = {}  # only if the estimate is measured
         self.derivatives: dict[int, list[tuple[Tensor, Tensor]]] = {}  # likewise: <T, G> exactly, and by the mode
         self.measured: Measured = {}
+        self.cosines = measures.Cosines()
         self.postponed: list[BlockPass] = []  # blocks that still need their estimates
 
-    def _check_nets(self) -> None:
+    def _check_arguments(self) -> None:
+        net = self.net
         method = self.method
-        check_one_per_block("auxiliaries", self.auxiliaries, self.blocks)
+        check_one_per_block("auxiliaries", net.auxiliaries, net.blocks)
         are_used = method.of_target.trains_heads or method.of_guess.source == "head"
-        if are_used and any(isinstance(auxiliary, passes.Absent) for auxiliary in self.auxiliaries):
+        if are_used and any(isinstance(auxiliary, passes.Absent) for auxiliary in net.auxiliaries):
             raise SettingError("auxiliaries", None, f"are needed for target {method.target} and guess {method.guess}")
-        check_probes(self.probes, self.blocks)
-        if self.guess_auxiliaries is not None:
+        check_probes(self.probes, net.blocks)
+        if net.guess_auxiliaries is not None:
             if method.of_guess.source != "head" or method.of_guess.trains_heads:
                 raise SettingError("guess_auxiliaries", "given", f"have no part in the guess {method.guess!r}")
-            check_one_per_block("guess_auxiliaries", self.guess_auxiliaries, self.blocks)
+            check_one_per_block("guess_auxiliaries", net.guess_auxiliaries, net.blocks)
         if method.of_guess.takes_block:
-            check_one_per_block("guess_states", self.guess_states, self.blocks)
-
-    def check(self) -> tuple[str, ...]:
-        """Raise `SettingError` for what cannot work, before any computation. Returns the notes of the `Estimate`."""
-        method = self.method
+            check_one_per_block("guess_states", self.guess_states, net.blocks)
         method.check_precision(self.precision)
         if torch.is_inference_mode_enabled():
             raise SettingError("inference_mode", True, "drops gradients and tangents; leave it for `estimate`")
-        checked = [] if self.is_exact else self.blocks[: self.last]
-        names = sorted(set().union(*map(self.space.check, checked)))
-        return tuple(f"per-sample gradients by torch.func: {name}" for name in names)
 
-    def enter_mode(self) -> AbstractContextManager[None]:
-        """Return the context that repeated passes need, or one that does nothing if there are none."""
-        if self.method.mode == "projection" or self.is_exact:
-            return nullcontext()
-        return self.repeated.repeating(looks_ahead=self.method.of_target.loss == "net" and not self.is_chained)
+    def run(self) -> Estimate:
+        """Return the estimate. What cannot work raises `SettingError` before any computation."""
+        net = self.net
+        names = sorted(set().union(*map(self.space.check, [] if self.is_exact else net.blocks[: self.last])))
+        notes = tuple(f"per-sample gradients by torch.func: {name}" for name in names)
+        modules = [*net.list_modules(), *self.probes]
+        is_repeated = self.method.mode != "projection" and not self.is_exact
+        looks_ahead = self.method.of_target.loss == "net" and not self.is_chained
+        with (
+            torch.enable_grad(),
+            never_reentrant([*modules, net.loss]),
+            net.repeating(looks_ahead=looks_ahead) if is_repeated else nullcontext(),
+            # not only in the forward passes, since checkpoints repeat those during the backward passes
+            passes.frozen_statistics(*[] if self.update_statistics else modules),
+        ):
+            self.run_blocks()
+        losses, correct = _stack_losses(self.head_passes)
+        probe_results = _stack_losses(self.probe_passes) if self.probe_passes else (None, None)
+        true_gradients = {name: gradient for name, gradient in self.true_gradients.items() if name in self.gradients}
+        self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, true_gradients)
+        self.measured |= measures.measure_derivatives(self.derivatives)
+        results = self.gradients, losses, correct, self.coefficients, self.measured, notes, *probe_results
+        return Estimate(*results, self.cosines.compute_means())
 
-    def _run_blocks(self) -> None:
-        features = self.inputs
+    def run_blocks(self) -> None:
+        """Fill `gradients` and `coefficients`."""
+        features = self.net.inputs
         chain = []
         global_gradient = None
-        for index in range(len(self.blocks)):
-            chain.append(self._forward(index, features))
+        for index in range(len(self.net.blocks)):
+            chain.append(self.forward_block(index, features))
             features = chain[-1].outputs.detach()
-            self.relay.pass_on(chain[-1], self.labels)
             if not self.is_chained:
                 self._run_heads(chain)
                 if len(chain) > 1 or not self.method.of_target.uses_next:
@@ -286,29 +265,16 @@ class _Estimation:
         while self.postponed:
             self._estimate_block(self.postponed.pop())
 
-    def run(self, notes: tuple[str, ...]) -> Estimate:
-        self._run_blocks()
-        self.relay.complete(self.repeated, self.gradients, self.coefficients)
-        losses, correct = _stack_losses(self.head_passes)
-        probe_results = _stack_losses(self.probe_passes) if self.probe_passes else ()
-        true_gradients = {name: gradient for name, gradient in self.true_gradients.items() if name in self.gradients}
-        self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, true_gradients)
-        self.measured |= measures.measure_derivatives(self.derivatives)
-        result = Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *probe_results)
-        result.cosines = self.cosines.compute_means() if self.cosines else {}
-        return result
-
-    def _forward(self, index: int, inputs: Tensor) -> BlockPass:
+    def forward_block(self, index: int, inputs: Tensor) -> BlockPass:
         is_last = index == self.last
         # noise in the weights needs no backward pass through a block
         is_forward_only = (self.method.of_guess.source, self.method.space) == ("noise", "weight")
-        with torch.set_grad_enabled(self.method.trains_blocks or is_last), self.repeated.running("blocks", index):
+        with torch.set_grad_enabled(self.method.trains_blocks or is_last), self.net.running("blocks", index):
             return passes.forward_block(
                 index,
-                self.blocks[index],
+                self.net.blocks[index],
                 inputs,
                 chained=self.is_chained or self.backpropagates_next_loss,
-                update=self.update_statistics,
                 precision=self.precision,
                 record_calls=self.space.needs_calls and not (self.is_exact or is_last),
                 keep_activations=is_last or self.forms_target or not is_forward_only,
@@ -332,18 +298,13 @@ class _Estimation:
             block_pass.global_gradient = block_pass.local_gradient if is_last else global_gradient
         block_pass.target = self._compute_target(block_pass)
         if is_exact:
-            self._store_gradients(
-                self._make_prefix("blocks", block_pass),
-                {} if block_pass.is_cut_off else block_pass.parameter_gradients(block_pass.target),
-            )
+            gradients = {} if block_pass.is_cut_off else block_pass.parameter_gradients(block_pass.target)
+            self.gradients |= self._prefix_names("blocks", block_pass, gradients)
         else:
             block_pass.vectors = self.space.to_vectors(block_pass, block_pass.target)
             if self.measure and block_pass.global_gradient is not None:
-                true_gradients = block_pass.parameter_gradients(block_pass.global_gradient)
-                self.true_gradients |= {
-                    f"{self._make_prefix('blocks', block_pass)}.{name}": gradient
-                    for name, gradient in true_gradients.items()
-                }
+                block_pass.true_gradients = block_pass.parameter_gradients(block_pass.global_gradient)
+                self.true_gradients |= self._prefix_names("blocks", block_pass, block_pass.true_gradients)
             if self.is_chained and method.of_guess.source == "noise":
                 self.postponed.append(block_pass)  # noise has to be drawn from the first block on
             else:
@@ -375,42 +336,33 @@ class _Estimation:
     def _run_heads(self, chain: Sequence[BlockPass]) -> None:
         """Compute the auxiliary losses of the last block in `chain`, and store the gradients that the method uses."""
         block_pass = chain[-1]
+        net = self.net
         method = self.method
         index = block_pass.index
-        is_last = block_pass.index == self.last
-        batch = block_pass.outputs, self.labels, self.loss
+        is_last = index == self.last
+        batch = block_pass.outputs, net.labels, net.loss
         if index < len(self.probes):
             with GlobalGenerators([block_pass.outputs.device]).forked():
-                probed = passes.run_head(
-                    self.probes[index], *batch, gradient=False, train=True, update=self.update_statistics
-                )
-            self.probe_passes[index] = probed
-            self._store_gradients(self._make_prefix("probes", block_pass), probed.gradients)
-        if isinstance(self.auxiliaries[index], passes.Absent):
+                self.probe_passes[index] = passes.run_head(self.probes[index], *batch, gradient=False, train=True)
+            self.gradients |= self._prefix_names("probes", block_pass, self.probe_passes[index].gradients)
+        if isinstance(head := net.auxiliaries[index], passes.Absent):
             return
         is_guessing = method.of_guess.source == "head" and not is_last
-        guess_net = self.guess_auxiliaries[index] if is_guessing and self.guess_auxiliaries is not None else None
+        guess_net = net.guess_auxiliaries[index] if is_guessing and net.guess_auxiliaries is not None else None
         needs_gradient = method.of_target.trains_heads or (is_guessing and guess_net is None)
         needs_gradient |= is_last and self.differentiates_loss
-        with self.repeated.running("auxiliaries", index):
-            head_pass = passes.run_head(
-                self.auxiliaries[index],
-                *batch,
-                gradient=needs_gradient,
-                train=method.trains_auxiliaries or is_last,
-                update=self.update_statistics and needs_gradient,
-                error=is_last and method.of_guess.source == "error",
-            )
+        is_trained = method.trains_auxiliaries or is_last
+        needs_error = is_last and method.of_guess.source == "error"
+        with net.running("auxiliaries", index), passes.frozen_statistics(*[] if needs_gradient else [head]):
+            head_pass = passes.run_head(head, *batch, gradient=needs_gradient, train=is_trained, error=needs_error)
         self.head_passes[index] = replace(head_pass, output_gradient=None)  # which is freed with the block
-        block_pass.local_gradient = head_pass.output_gradient
-        self._store_gradients(self._make_prefix("auxiliaries", block_pass), head_pass.gradients)
+        block_pass.local_gradient = block_pass.guess_gradient = head_pass.output_gradient
+        self.gradients |= self._prefix_names("auxiliaries", block_pass, head_pass.gradients)
         if is_last:
-            self._store_gradients("loss", head_pass.loss_gradients)
-        if guess_net is None:
-            block_pass.guess_gradient = head_pass.output_gradient
-        else:
-            with self.repeated.running("guess_auxiliaries", index):
-                guessed = passes.run_head(guess_net, *batch, gradient=True, train=False, update=self.update_statistics)
+            self.gradients |= {f"loss.{name}": gradient for name, gradient in head_pass.loss_gradients.items()}
+        if guess_net is not None:
+            with net.running("guess_auxiliaries", index):
+                guessed = passes.run_head(guess_net, *batch, gradient=True, train=False)
             block_pass.guess_gradient = guessed.output_gradient
         if self.backpropagates_next_loss and block_pass.inputs.requires_grad and block_pass.local_gradient is not None:
             [chain[-2].next_gradient] = block_pass.backpropagate(block_pass.local_gradient, [block_pass.inputs])
@@ -434,13 +386,12 @@ class _Estimation:
                 (name, check_shape("guess", guess.name, self._apply_guess_function(block_pass, z), z.shape))
                 for name, z in self.space.draw_noise(block_pass, self.draw)
             )
+        source = block_pass.target
         if guess.source == "error":
-            computed = self._apply_guess_function(block_pass, self.head_passes[self.last].error)
-        else:
-            computed = self._apply_guess_function(
-                block_pass,
-                _or_zeros(block_pass.guess_gradient, block_pass) if guess.source == "head" else block_pass.target,
-            )
+            source = self.head_passes[self.last].error
+        elif guess.source == "head":
+            source = _or_zeros(block_pass.guess_gradient, block_pass)
+        computed = self._apply_guess_function(block_pass, source)
         cotangent = _check_like_outputs("guess", self.method, computed, block_pass)
         if cotangent is block_pass.target:
             return block_pass.vectors.items()
@@ -454,23 +405,21 @@ class _Estimation:
         state = self.guess_states[block_pass.index]
         if not block_pass.outputs.is_cpu:  # it may have been loaded on the CPU
             state.update(tree_map_only(Tensor, lambda tensor: tensor.to(block_pass.outputs.device), state))
-        block = guesses.Block(self.relay.offset + block_pass.index, block_pass.outputs.detach().clone(), state)
+        block = guesses.Block(self.net.offset + block_pass.index, block_pass.outputs.detach().clone(), state)
         return _call_on_copies(guess.function, source, block, **options)
 
     def _project_on_span(self, block_pass: BlockPass, guess: Tensor) -> Tensor:
         """Return the projection of every sample's target on the span of the batch's guesses."""
-        if self.method.mode == "projection":
-            return span.project(block_pass.vectors["output"], guess, self.method.span_cutoff)
-        return span.project(
-            lambda direction: self._differentiate_along(block_pass, {"output": direction}),
-            guess,
-            self.method.span_cutoff,
-        )
+
+        def differentiate(direction: Tensor) -> Tensor:
+            return self.differentiate_along(block_pass, {"output": direction})
+
+        target = block_pass.vectors["output"] if self.method.mode == "projection" else differentiate
+        return span.project(target, guess, self.method.span_cutoff)
 
     def _estimate_block(self, block_pass: BlockPass) -> None:
         """Make the estimate of one block: the mean over its guesses."""
         tangents = self.method.tangents
-        prefix = self._make_prefix("blocks", block_pass)
         total: Tensors = {}
         coefficients: dict[str, list[Tensor]] = {}
         alignment = measures.Alignment(self.space)
@@ -482,22 +431,16 @@ class _Estimation:
                 if self.measure and name not in coefficients:
                     alignment.add(name, block_pass.vectors[name], guess, factor)
                 coefficients.setdefault(name, []).append(factor)
-        if self.cosines:
-            self.cosines.reduce_targets(self.space.per_sample)
+        self.cosines.reduce_targets(self.space.per_sample)
         mean = {name: tensor / tangents for name, tensor in total.items()} if tangents > 1 else total
         gradients = {} if block_pass.is_cut_off else self.space.gradients(block_pass, mean)
-        self._store_gradients(prefix, gradients)
-        for name, values in coefficients.items():
-            self.coefficients[f"{prefix}.{name}"] = torch.stack(values) if tangents > 1 else values[0]
+        self.gradients |= self._prefix_names("blocks", block_pass, gradients)
+        stacked = {name: torch.stack(values) if tangents > 1 else values[0] for name, values in coefficients.items()}
+        self.coefficients |= self._prefix_names("blocks", block_pass, stacked)
         if self.measure:
-            true_gradients = {
-                name: self.true_gradients[f"{prefix}.{name}"]
-                for name in gradients
-                if f"{prefix}.{name}" in self.true_gradients
-            }
-            self.measured |= alignment.measures(block_pass.index) | measures.measure_error(
-                block_pass.index, gradients, true_gradients
-            )
+            true = {name: block_pass.true_gradients[name] for name in gradients if name in block_pass.true_gradients}
+            self.measured |= alignment.measures(block_pass.index)
+            self.measured |= measures.measure_error(block_pass.index, gradients, true)
 
     def _compute_coefficient(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return the coefficient that these guesses share."""
@@ -511,23 +454,20 @@ class _Estimation:
             by_tensor.append(self.space.inner(guess, others))
         products = [functools.reduce(operator.add, parts) for parts in zip(*by_tensor, strict=True)]
         if self.method.mode != "projection":
-            derivative = self._differentiate_along(block_pass, guesses)
+            derivative = self.differentiate_along(block_pass, guesses)
             if self.forms_target:
                 self.derivatives.setdefault(block_pass.index, []).append((products.pop(0), derivative))
             return coefficient(derivative, *products)
-        if self.cosines is not None and self.method.is_normalised and not self.space.needs_calls:
+        if self.needs_cosines and self.method.is_normalised and not self.space.needs_calls:
             self.cosines.add(block_pass.index, [block_pass.vectors[name] for name in guesses], *products)
         return coefficient(*products)
 
-    def _differentiate_along(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
+    def differentiate_along(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return <T, G> by forward mode or finite differences."""
-        end = {"head": block_pass.index, "next": block_pass.index + 1, "net": self.last}[
-            str(self.method.of_target.loss)
-        ]
-        if end == len(self.blocks):  # the loss is in a later stage
-            return self.relay.defer(self.repeated, block_pass, self.space.perturb(block_pass, guesses))
+        ends = {"head": block_pass.index, "next": block_pass.index + 1, "net": self.last}
+        end = ends[str(self.method.of_target.loss)]
         step = self._choose_step(block_pass, guesses) if self.method.mode == "finite_differences" else None
-        return forward_mode.directional_derivatives(self.repeated, block_pass, end, self.space, guesses, step)
+        return forward_mode.directional_derivatives(self.net, block_pass, end, self.space, guesses, step)
 
     def _choose_step(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
         """Return the multiple of the guesses that finite differences move. Unlike noise, gradients have any size."""
@@ -536,11 +476,9 @@ class _Estimation:
         square = functools.reduce(operator.add, (self.space.inner(guess, [guess])[0] for guess in guesses.values()))
         return self.method.step * (square + EPSILON).rsqrt()
 
-    def _make_prefix(self, part: str, block_pass: BlockPass) -> str:
-        return f"{part}.{self.relay.offset + block_pass.index}"
-
-    def _store_gradients(self, prefix: str, gradients: Tensors) -> None:
-        self.gradients |= {f"{prefix}.{name}": gradient for name, gradient in gradients.items()}
+    def _prefix_names(self, part: str, block_pass: BlockPass, tensors: Tensors) -> Tensors:
+        """Return the tensors of a block, or of one of its auxiliary nets, under their names in the whole net."""
+        return {f"{part}.{self.net.offset + block_pass.index}.{name}": tensor for name, tensor in tensors.items()}
 
 
 def _call_on_copies(function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:

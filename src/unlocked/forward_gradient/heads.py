@@ -8,10 +8,11 @@ from torch import Tensor, nn
 from torch.nn.parameter import is_lazy
 
 from unlocked._utils.generators import GlobalGenerators
-from unlocked._utils.torch_internals import get_slots, get_version
+from unlocked._utils.torch_internals import get_slots
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import side_inputs
 from unlocked.forward_gradient.hugging_face import EarlyExit, Layers
+from unlocked.forward_gradient.layer_state import copy_values, fill_slots, read_slots
 from unlocked.forward_gradient.passes import compute_block_inputs
 from unlocked.vision import auxiliary
 from unlocked.vision.models import build_dense
@@ -85,23 +86,19 @@ def shapes(blocks: Sequence[nn.Module], inputs: Tensor | None = None, **side: An
         SettingError: If a block does not return one tensor.
     """
     inputs, side = side_inputs.separate_inputs(blocks[0], inputs, side | {"labels": None})
-    saved_buffers = [(module, {**get_slots(module, "buffers")}) for block in blocks for module in block.modules()]
-    tensors = [tensor for _, buffers in saved_buffers for tensor in buffers.values() if tensor is not None]
-    saved_values = [
-        (tensor, get_version(tensor), tensor.clone())
-        for tensor in tensors
-        if not (is_lazy(tensor) or tensor.is_inference())
-    ]
-    lazy_modules = [module for module, buffers in saved_buffers if is_lazy(buffers.get("running_mean"))]
-    with GlobalGenerators([inputs.device]).forked(), side_inputs.passing_side_inputs(side, blocks):
-        sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
-    for module, buffers in saved_buffers:
-        get_slots(module, "buffers").update(buffers)
-    for tensor, version, value in saved_values:
-        if get_version(tensor) != version:
-            tensor.copy_(value)
-    for module in lazy_modules:
-        module.reset_running_stats()
+    layers = [layer for block in blocks for layer in block.modules()]
+    lazy_norms = [layer for layer in layers if is_lazy(getattr(layer, "running_mean", None))]
+    holders = [get_slots(layer, "buffers") for layer in layers]
+    slots = [(holder, name) for holder in holders for name, buffer in holder.items() if not is_lazy(buffer)]
+    buffers = read_slots(slots)
+    fill_slots(slots, copy_values(buffers))
+    try:
+        with GlobalGenerators([inputs.device]).forked(), side_inputs.passing_side_inputs(side, blocks):
+            sample_shapes = [features.shape[1:] for features in compute_block_inputs(blocks, inputs)[1:]]
+    finally:
+        fill_slots(slots, buffers)
+    for layer in lazy_norms:
+        layer.reset_running_stats()
     return [_mark_signal(shape, blocks[: index + 1]) for index, shape in enumerate(sample_shapes)]
 
 

@@ -41,9 +41,7 @@ def estimate(net: nn.Module, inputs: Tensor, labels: Any, method: Method, loss: 
             logits = passes.pick_logits(functional_call(net, moved, (passes.copy_if_modified(net, inputs),)))
         used.update(map(id, passes.find_leaves(logits)))
         with repeated.running("auxiliaries", 0):
-            heads.append(
-                passes.run_head(passes.Absent(), logits, labels, loss, gradient=False, train=False, update=False)
-            )
+            heads.append(passes.run_head(passes.Absent(), logits, labels, loss, gradient=False, train=False))
         return passes.zero_if_empty(heads[-1].loss, logits.detach())
 
     total: Tensors = {}

@@ -19,12 +19,12 @@ from unlocked.errors import SettingError
 from unlocked.forward_gradient import guesses, mezo, side_inputs, trainer
 from unlocked.forward_gradient.accumulate import attach_gradients
 from unlocked.forward_gradient.data_parallel import count_ddp_wrappers, is_in_ddp, watch_wrappers
-from unlocked.forward_gradient.estimator import Estimate, check_one_per_block, check_probes, estimate
+from unlocked.forward_gradient.estimator import Estimate, Estimation, check_one_per_block, check_probes
 from unlocked.forward_gradient.guess_states import GuessStates
 from unlocked.forward_gradient.measures import Measures
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.passes import Loss, fill_absent, get_trainable, is_hugging_face, run_module, uncompiled
-from unlocked.forward_gradient.relay import Relay
+from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.side_inputs import Side
 
 UNTRAINED_STEPS = 3  # of the blocks, after which auxiliary nets that are to learn must have changed
@@ -78,7 +78,7 @@ class ForwardGradient(nn.Module):
     """
 
     noise: guesses.Draw | None = None  # see `estimate`
-    relay = Relay()
+    is_last = True  # whether the last of these blocks is the net's; see `Stage`
     _ddp_checked_at: int | None = None  # `count_ddp_wrappers()` when no such wrapper was found around this net
 
     def __init__(
@@ -120,7 +120,7 @@ class ForwardGradient(nn.Module):
 
     def _pad_with_classifier(self, auxiliaries: Sequence[nn.Module]) -> list[nn.Module]:
         """Return the auxiliary nets, with a placeholder at the end if the classifier is in another process."""
-        return [*auxiliaries] if self.relay.is_last else [*auxiliaries, nn.Identity()]
+        return [*auxiliaries] if self.is_last else [*auxiliaries, nn.Identity()]
 
     def __getstate__(self) -> dict[str, Any]:
         """Copy and pickle the net without the last estimate, which is as large as the net."""
@@ -239,7 +239,7 @@ class ForwardGradient(nn.Module):
         if self.noise is None:  # which may read it; otherwise its memory is free for the next one
             self.last = None
         side_inputs.check_no_gradient(inputs, side)
-        self.last = self._estimate(inputs, labels, side, update_statistics=True, probes=self.probes)
+        self.last = self._estimate(inputs, labels, side, measure=False)
         self._check_auxiliaries_learn()
         gradients: dict[Tensor, Tensor | None] = {}
         for name, parameter in self.named_parameters(remove_duplicate=False):
@@ -265,48 +265,40 @@ class ForwardGradient(nn.Module):
             right = "must also train the auxiliary nets: give it net.parameters(), or freeze them"
             raise SettingError("optimiser", "of the blocks alone", right)
 
-    def _estimate(self, inputs: Tensor, labels: Any, side: Side, **options: Any) -> Estimate:
-        """Call `estimate` with the settings of this net, in the precision of autocast.
+    def _estimate(self, inputs: Tensor, labels: Any, side: Side, measure: bool) -> Estimate:
+        """Return an estimate for training or, with `measure`, one that changes nothing, in the precision of autocast.
 
         The nets of a redrawn guess are re-initialised first.
         """
         auxiliaries = self.auxiliaries
         guess_auxiliaries = self.guess_auxiliaries
         if self.method.of_guess.redrawn:
-            if "measure" in options:  # must not change the net
+            if measure:
                 auxiliaries, guess_auxiliaries = copy.deepcopy((auxiliaries, guess_auxiliaries))
             guesses.redraw_(
                 self._pad_with_classifier(auxiliaries if guess_auxiliaries is None else guess_auxiliaries), None
             )
-        if states := next((child for child in self.children() if isinstance(child, GuessStates)), None):
-            options["guess_states"] = copy.deepcopy(states.states) if "measure" in options else states.states
+        states = next((child.states for child in self.children() if isinstance(child, GuessStates)), ())
+        states = copy.deepcopy(states) if measure else states
+        probes = () if measure else self.probes or ()
+        noise = self.noise or guesses.make_noise_sampler(self.method.distribution)
         device = inputs.device.type
         is_autocast = torch.is_autocast_enabled(device) and torch.get_autocast_dtype(device) == torch.bfloat16
         is_autocast = is_autocast and self.method.mode == "projection"
-        side_context = side_inputs.passing_side_inputs(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes])
+        precision = "bfloat16" if is_autocast else "float32"
         with (
             without_hooks(self.parameters()),  # they are meant for the final gradient
-            side_context,
+            side_inputs.passing_side_inputs(side, [self.blocks, auxiliaries, guess_auxiliaries, self.probes]),
             torch.autocast(device, enabled=is_autocast),
         ):
-            if not ("measure" in options or self.probes) and mezo.suffices(
-                self.blocks, auxiliaries, self.method, self.loss
-            ):
-                noise = self.noise or guesses.make_noise_sampler(self.method.distribution)
+            if not (measure or probes) and mezo.suffices(self.blocks, auxiliaries, self.method, self.loss):
                 return mezo.estimate(self.blocks[0], inputs, labels, self.method, self.loss, noise)
-            return estimate(
-                self.blocks,
-                auxiliaries,
-                inputs,
-                labels,
-                self.method,
-                loss=self.loss,
-                noise=self.noise,
-                guess_auxiliaries=guess_auxiliaries,
-                precision="bfloat16" if is_autocast else "float32",
-                _relay=self.relay,
-                **options,
-            )
+            net = RepeatedPasses([*self.blocks], auxiliaries, inputs, labels, self.loss, self.method, guess_auxiliaries)
+            options = {"precision": precision, "probes": probes, "guess_states": states}
+            return self._make_estimation(net, noise, measure=measure, update_statistics=not measure, **options).run()
+
+    def _make_estimation(self, net: RepeatedPasses, noise: guesses.Draw, **options: Any) -> Estimation:
+        return Estimation(net, noise, **options)
 
 
 def _refuse_backward(logits: Tensor) -> Tensor:

@@ -5,7 +5,7 @@ passed on to the previous block.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from numbers import Real
 from typing import Any
@@ -72,6 +72,7 @@ class BlockPass:
     local_gradient: Tensor | None = None  # of the block's own auxiliary loss, at the outputs
     next_gradient: Tensor | None = None  # of the next block's auxiliary loss, at the outputs
     guess_gradient: Tensor | None = None  # of the guess's auxiliary loss, at the outputs
+    true_gradients: Tensors = field(default_factory=dict)  # of the net's loss, at the parameters; only if measured
     target: Tensor | None = None  # target at the outputs
     vectors: dict[str, Any] = field(default_factory=dict)  # target as vectors of the space, keyed by name
 
@@ -104,17 +105,6 @@ class BlockPass:
         pairs = zip(self.parameters.items(), self.backpropagate(cotangent, list(self.parameters.values())), strict=True)
         return {name: gradient for (name, _), gradient in pairs if gradient is not None}
 
-    def fill_zeros(self, gradients: Tensors) -> Tensors:
-        """Return the gradients, with zeros for the parameters that have none."""
-        return {
-            name: gradients[name] if name in gradients else torch.zeros_like(p) for name, p in self.parameters.items()
-        }
-
-    def select_used(self, gradients: Tensors) -> Tensors:
-        """Return the gradients of those parameters on which the outputs depend."""
-        used = {*map(id, find_leaves(self.outputs))}
-        return {name: gradient for name, gradient in gradients.items() if id(self.parameters[name]) in used}
-
 
 def forward_block(
     index: int,
@@ -124,7 +114,6 @@ def forward_block(
     chained: bool,
     record_calls: bool = False,
     keep_activations: bool = True,
-    update: bool = False,
     precision: str = "float32",
 ) -> BlockPass:
     """Run `inputs` (N, ...) through the block with this index.
@@ -137,21 +126,17 @@ def forward_block(
             data.
         record_calls: Record the calls of all layers that own parameters.
         keep_activations: If false, run `without_activations`.
-        update: Let BatchNorm update its running statistics, once.
         precision: `bfloat16` runs the block under autocast; the outputs are converted back to the type of the inputs.
             `bfloat16_backward` only affects `BlockPass.backpropagate`.
     """
     inputs = inputs.detach().requires_grad_(chained and index > 0 and is_differentiable(inputs))
     is_autocast = precision == "bfloat16"
-    with ExitStack() as stack:
-        stack.enter_context(check_inputs_intact(inputs, "block", block))
-        if not update:
-            stack.enter_context(frozen_statistics(block))
-        if not keep_activations:
-            stack.enter_context(without_activations())
-        calls = stack.enter_context(_record_calls(block, len(inputs))) if record_calls else []
-        stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast))
-        outputs = run_module(block, copy_if_modified(block, inputs))
+    with (
+        nullcontext() if keep_activations else without_activations(),
+        _record_calls(block, len(inputs)) if record_calls else nullcontext([]) as calls,
+        torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast),
+    ):
+        outputs = run_intact(block, inputs)
     check_no_foreign_leaves(f"block {index}", block, inputs, outputs)
     if is_autocast and not outputs.is_complex():
         outputs = outputs.to(inputs.dtype if inputs.is_floating_point() else torch.float32)
@@ -168,6 +153,27 @@ def run_module(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor
     outputs = pick_logits(module(inputs))
     if not isinstance(outputs, Tensor):
         right = f"gives a {type(outputs).__name__}: it must give one tensor, so wrap it in a module that picks it"
+        raise SettingError(kind, type(module).__name__, right)
+    return outputs
+
+
+def run_intact(module: nn.Module, inputs: Tensor, kind: str = "block") -> Tensor:
+    """Return what `run_module` does, but leave the inputs as they are, since other modules read them too.
+
+    Raises `SettingError` if that fails, or if their dtype does not match the module's parameters.
+    """
+    version = get_version(inputs)
+    try:
+        outputs = run_module(module, copy_if_modified(module, inputs), kind)
+    except RuntimeError as error:
+        dtypes = {p.dtype for p in module.parameters()}
+        if "type" in str(error) and dtypes and inputs.is_floating_point() and inputs.dtype not in dtypes:
+            problem = f"has parameters in {', '.join(map(str, dtypes))} and is given {inputs.dtype}"
+            right = f"{problem}: convert the whole net, and its inputs"
+            raise SettingError(kind, type(module).__name__, right) from error
+        raise
+    if get_version(inputs) != version:
+        right = "changes its inputs, which other parts read: hooks on its first layer must not work in place"
         raise SettingError(kind, type(module).__name__, right)
     return outputs
 
@@ -264,15 +270,7 @@ class HeadPass:
 
 
 def run_head(
-    auxiliary: nn.Module,
-    outputs: Tensor,
-    labels: Any,
-    loss: Loss,
-    *,
-    gradient: bool,
-    train: bool,
-    update: bool,
-    error: bool = False,
+    auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss, *, gradient: bool, train: bool, error: bool = False
 ) -> HeadPass:
     """Compute the loss of an auxiliary net on a block's outputs, which are detached first.
 
@@ -283,7 +281,6 @@ def run_head(
         loss: A function of (logits, labels) that returns the mean over the batch.
         gradient: Also compute the gradient at the outputs.
         train: Also compute the gradients of the parameters of the auxiliary net, and of the loss if it has any.
-        update: Let BatchNorm update its running statistics.
         error: Also compute the gradient at the logits.
     """
     leaf = outputs.detach().requires_grad_(gradient and is_differentiable(outputs))
@@ -292,9 +289,8 @@ def run_head(
     loss_parameters = {
         name: p for name, p in loss_parameters.items() if not any(p is other for other in parameters.values())
     }
-    with torch.set_grad_enabled(gradient or train), frozen_statistics(*[] if update else [auxiliary]):
-        with check_inputs_intact(leaf, "auxiliary", auxiliary):
-            mean_loss, logits = compute_auxiliary_loss(auxiliary, leaf, labels, loss)
+    with torch.set_grad_enabled(gradient or train):
+        mean_loss, logits = compute_auxiliary_loss(auxiliary, leaf, labels, loss)
         check_no_foreign_leaves("auxiliary", auxiliary, leaf, logits)
     if mean_loss.numel() != 1:
         raise SettingError("loss", tuple(mean_loss.shape), "must be one number for a batch, the mean over it")
@@ -325,7 +321,7 @@ def run_head(
 def compute_auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, loss: Loss) -> tuple[Tensor, Tensor]:
     """Return the loss () of an auxiliary net on a block's outputs, and its logits."""
     outputs, labels = cast_for(auxiliary, outputs, labels)
-    logits = run_module(auxiliary, copy_if_modified(auxiliary, outputs), "auxiliary")
+    logits = run_intact(auxiliary, outputs, "auxiliary")
     is_per_token = logits.dim() == 3 and getattr(labels, "shape", None) == logits.shape[:2] != logits.shape[::2]
     if is_per_token and loss is cross_entropy:
         right = "is for one label per sample: take losses.token_cross_entropy or losses.next_token_cross_entropy"
@@ -333,7 +329,9 @@ def compute_auxiliary_loss(auxiliary: nn.Module, outputs: Tensor, labels: Any, l
     mean = loss(logits, labels)
     if isinstance(mean, Real):
         mean = logits.new_tensor(float(mean), dtype=torch.promote_types(logits.real.dtype, torch.float32))
-    return auxiliary.loss(outputs, logits, labels, mean) if isinstance(auxiliary, Predsim) else mean, logits
+    if isinstance(auxiliary, Predsim):
+        mean = auxiliary.loss(copy_if_modified(auxiliary.embedding, outputs), logits, labels, mean)
+    return mean, logits
 
 
 def zero_if_empty(losses: Tensor, logits: Tensor) -> Tensor:
@@ -367,31 +365,6 @@ def uses_batch_statistics(module: nn.Module) -> bool:
 
 
 @contextmanager
-def check_inputs_intact(inputs: Tensor, kind: str, module: nn.Module) -> Iterator[None]:
-    """Check that `module`, which runs inside this context, does not change its `inputs` in place.
-
-    Other modules still need the inputs. Raises `SettingError` if they are changed, or if their dtype does not match the
-    module's parameters. `kind` is what the message calls the module.
-    """
-    right = "changes its inputs, which other parts read: its first layer must not work in place (inplace=True)"
-    version = get_version(inputs)
-    try:
-        yield
-    except RuntimeError as error:
-        if "in-place operation" in str(error):  # raised by torch if the inputs require a gradient
-            raise SettingError(kind, type(module).__name__, right) from error
-        dtypes = {p.dtype for p in module.parameters()}
-        if "type" in str(error) and dtypes and inputs.is_floating_point() and inputs.dtype not in dtypes:
-            problem = f"has parameters in {', '.join(map(str, dtypes))} and is given {inputs.dtype}"
-            raise SettingError(
-                kind, type(module).__name__, f"{problem}: convert the whole net, and its inputs"
-            ) from error
-        raise
-    if get_version(inputs) != version:
-        raise SettingError(kind, type(module).__name__, right)
-
-
-@contextmanager
 def frozen_statistics(*modules: nn.Module) -> Iterator[None]:
     """Keep BatchNorm from updating its running statistics inside this context. It normalises as usual.
 
@@ -412,10 +385,9 @@ def frozen_statistics(*modules: nn.Module) -> Iterator[None]:
 def compute_block_inputs(blocks: Sequence[nn.Module], inputs: Tensor) -> list[Tensor]:
     """Return the inputs of every block, from a separate forward pass that changes nothing and keeps no graph."""
     features = [inputs]
-    with torch.no_grad(), frozen_statistics(*blocks), never_reentrant():
+    with torch.no_grad(), frozen_statistics(*blocks), never_reentrant(blocks):
         for block in list(blocks)[:-1]:
-            with check_inputs_intact(features[-1], "block", block):
-                features.append(run_module(block, copy_if_modified(block, features[-1])))
+            features.append(run_intact(block, features[-1]))
     return features
 
 
@@ -444,9 +416,7 @@ def forward_hooks(
     layers: Sequence[nn.Module], hook: Callable[..., Tensor | None], with_kwargs: bool = False
 ) -> Iterator[None]:
     """Register `hook` as a forward hook of the layers inside this context. It runs before their other hooks."""
-    handles = [layer.register_forward_hook(hook, prepend=True, with_kwargs=with_kwargs) for layer in layers]
-    try:
+    with ExitStack() as stack:
+        for layer in layers:
+            stack.enter_context(layer.register_forward_hook(hook, prepend=True, with_kwargs=with_kwargs))
         yield
-    finally:
-        for handle in handles:
-            handle.remove()

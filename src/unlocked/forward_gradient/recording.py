@@ -125,7 +125,7 @@ def _record_path(whole: ModelCall, cuts: Sequence[str], given: Answers, assume_t
         _restoring_state(opened) as lost,
         _record_type_checks(tracer, opened),
         _record_random_calls(tracer),
-        never_reentrant(),
+        never_reentrant([whole]),
         _RecordOperations(tracer),
     ):
         try:

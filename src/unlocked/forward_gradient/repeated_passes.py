@@ -7,7 +7,7 @@ they change is found out on the first batch, where a net is refused if two such 
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
@@ -51,10 +51,16 @@ class RepeatedPasses:
     method: Method
     guess_auxiliaries: Sequence[nn.Module] | None = None
     offset: int = 0  # blocks before these, in other processes
-    _generators: GlobalGenerators | None = None
-    _starts: dict[Part, _Start] = field(default_factory=dict)
-    _slots: dict[Part, list[Slot]] = field(default_factory=dict)
-    _kept: dict[tuple[int, str], tuple[Slot, Any]] = field(default_factory=dict)  # the values that copies stand in for
+    has_last_block: bool = True  # whether none follow there
+
+    def __post_init__(self) -> None:
+        self._generators: GlobalGenerators | None = None
+        self._starts: dict[Part, _Start] = {}
+        self._slots: dict[Part, list[Slot]] = {}
+        self._kept: dict[tuple[int, str], tuple[Slot, Any]] = {}  # the values that copies stand in for
+
+    def list_modules(self) -> list[nn.Module]:
+        return [*self.blocks, *self.auxiliaries, *(self.guess_auxiliaries or ())]
 
     @contextmanager
     def repeating(self, *, looks_ahead: bool = False, starts_moved: bool = False) -> Iterator[None]:
@@ -70,7 +76,7 @@ class RepeatedPasses:
             SettingError: If the passes would differ, or the mode cannot differentiate the net.
         """
         is_jvp = self.method.mode == "forward_mode"
-        modules = [*self.blocks, *self.auxiliaries, *(self.guess_auxiliaries or ())]
+        modules = self.list_modules()
         layers = [layer for module in modules for layer in module.modules()]
         if not is_jvp:
             check_step(self.method, self.blocks)
@@ -144,19 +150,15 @@ class RepeatedPasses:
         """Return the parts that compute a loss from the outputs of a block."""
         if isinstance(self.auxiliaries[index], passes.Absent):
             return []
-        is_guessing = self.guess_auxiliaries is not None and index < min(
-            len(self.guess_auxiliaries), len(self.blocks) - 1
-        )
+        is_guessing = self.guess_auxiliaries is not None and index < len(self.blocks) - 1
         return [("auxiliaries", index), *[("guess_auxiliaries", index)] * is_guessing]
 
     def _run(self, part: Part, features: Tensor) -> tuple[Tensor, ...]:
         """Return the outputs of a block, or the loss and logits of an auxiliary net."""
         module = self._get_module(part)
-        if part[0] != "blocks":
-            with passes.check_inputs_intact(features, "auxiliary", module):
-                return passes.compute_auxiliary_loss(module, features, self.labels, self.loss)
-        with passes.check_inputs_intact(features, "block", module):
-            return (passes.run_module(module, passes.copy_if_modified(module, features)),)
+        if part[0] == "blocks":
+            return (passes.run_intact(module, features),)
+        return passes.compute_auxiliary_loss(module, features, self.labels, self.loss)
 
     def _rehearse(self, irregular: Irregular) -> None:
         features = self.inputs

@@ -20,6 +20,7 @@ from unlocked.forward_gradient.passes import (
     BlockPass,
     Tensors,
     copy_if_modified,
+    find_leaves,
     forward_hooks,
     get_trainable,
     pick_logits,
@@ -69,7 +70,9 @@ class AveragedWeight:
 
     def to_vectors(self, block_pass: BlockPass, cotangent: Tensor) -> dict[str, Vector]:
         """Convert the gradient `cotangent` at the block's output into vectors of the space, keyed by name."""
-        return block_pass.fill_zeros(block_pass.parameter_gradients(cotangent))
+        gradients = block_pass.parameter_gradients(cotangent)
+        parameters = block_pass.parameters.items()
+        return {name: gradients[name] if name in gradients else torch.zeros_like(p) for name, p in parameters}
 
     def draw_noise(self, block_pass: BlockPass, draw: Draw) -> Iterator[tuple[str, Tensor]]:
         """Yield name and noise for each tensor of the space. It is only drawn when its turn comes."""
@@ -96,7 +99,8 @@ class AveragedWeight:
 
     def gradients(self, block_pass: BlockPass, tensors: Tensors) -> Tensors:
         """Convert weighted guesses into the gradients of the block's parameters, without those that it did not use."""
-        return block_pass.select_used(tensors)
+        used = {*map(id, find_leaves(block_pass.outputs))}
+        return {name: gradient for name, gradient in tensors.items() if id(block_pass.parameters[name]) in used}
 
     def perturb(self, block_pass: BlockPass, guesses: Mapping[str, Vector]) -> Perturbation:
         """Return how the block's outputs depend on tensors of the space that move along their guesses.
@@ -157,8 +161,7 @@ class PerSampleWeight(AveragedWeight):
         layers = [layer for layer in block.modules() if get_trainable(layer, recurse=False)]
         for layer in layers:
             if reason := explain_unsupported(layer):
-                right = f"{reason}, {NO_SAMPLE_GRADIENTS}"
-                raise SettingError("layer", type(layer).__name__, right)
+                raise SettingError("layer", type(layer).__name__, f"{reason}, {NO_SAMPLE_GRADIENTS}")
         unknown = [layer for layer in layers if not has_closed_form(layer)]
         for layer in filter(uses_batch_statistics, unknown):
             right = f"mixes the samples of a batch in a way of its own, {NO_SAMPLE_GRADIENTS}"

@@ -1,6 +1,8 @@
 """`Stage` trains some blocks of a net in a process of their own, without a backward pass between processes."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import torch
@@ -12,24 +14,17 @@ from torch.nn.functional import cross_entropy
 from unlocked._utils.torch_internals import get_slots, tree_map_only
 from unlocked.errors import SettingError, format_with_type
 from unlocked.forward_gradient import division, side_inputs
+from unlocked.forward_gradient.estimator import Estimation
 from unlocked.forward_gradient.guesses import Draw
 from unlocked.forward_gradient.jvp_rules import compute_jvp
 from unlocked.forward_gradient.messages import Messages
 from unlocked.forward_gradient.method import Method
 from unlocked.forward_gradient.module import ForwardGradient
 from unlocked.forward_gradient.parts import ModelPart
-from unlocked.forward_gradient.passes import (
-    BlockPass,
-    Loss,
-    Tensors,
-    copy_if_modified,
-    frozen_statistics,
-    run_module,
-)
-from unlocked.forward_gradient.relay import Relay
+from unlocked.forward_gradient.passes import BlockPass, Loss, copy_if_modified, frozen_statistics, run_module
 from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.side_inputs import Side
-from unlocked.forward_gradient.spaces import Perturbation
+from unlocked.forward_gradient.spaces import Vector
 from unlocked.settings import plain
 
 _BY_BLOCK = ("blocks", "auxiliaries", "guess_auxiliaries")  # the parts of a state dict that are numbered by block
@@ -82,7 +77,6 @@ class Stage(ForwardGradient):
         >>> torch.distributed.destroy_process_group()
     """
 
-    relay: _StageRelay
     _version = 2  # of the state dict; in 1, the blocks of every stage were numbered from 0
 
     def __init__(
@@ -99,8 +93,7 @@ class Stage(ForwardGradient):
         timeout: float = 300.0,
     ) -> None:
         self._messages = _connect(process_group, queue, timeout)
-        self.relay = _StageRelay(self._messages, self)
-        self.is_last = self.relay.is_last
+        self.is_last = self._messages.rank == self._messages.size - 1
         try:
             super().__init__(blocks, auxiliaries, method, loss, noise)
             if self._messages.size > 1:
@@ -122,7 +115,7 @@ class Stage(ForwardGradient):
 
     def _number_from(self, offset: int) -> None:
         """Name the blocks and auxiliary nets by their numbers in the whole net."""
-        self.relay.offset = offset
+        self._offset = offset
         for part in _BY_BLOCK:
             if (modules := getattr(self, part)) is not None:
                 setattr(self, part, _Numbered(modules, offset))
@@ -132,9 +125,9 @@ class Stage(ForwardGradient):
     def _load_from_state_dict(self, state: dict[str, Any], prefix: str, metadata: dict[str, Any], *rest: Any) -> None:
         keys = [key.removeprefix(prefix) for key in state if key.startswith(prefix)]
         numbers = {int(key.split(".")[1]) for key in keys if key.startswith(_BY_BLOCK)}
-        is_from_zero = numbers and min(numbers) < self.relay.offset and max(numbers) < len(self.blocks)
+        is_from_zero = numbers and min(numbers) < self._offset and max(numbers) < len(self.blocks)
         if metadata.get("version", 1) == 1 and is_from_zero:
-            state |= {prefix + _renumber(key, self.relay.offset): state.pop(prefix + key) for key in keys}
+            state |= {prefix + _renumber(key, self._offset): state.pop(prefix + key) for key in keys}
         super()._load_from_state_dict(state, prefix, metadata, *rest)
 
     def _list_side_names(self) -> set[str]:
@@ -152,12 +145,12 @@ class Stage(ForwardGradient):
             raise SettingError("loader", None, "must yield the batches on the first stage")
         self._has_received = True
         for batch in loader:
-            self.relay.send_on("a batch", batch)
+            self._send_on("a batch", batch)
             yield batch
-        self.relay.send_on("the end")
+        self._send_on("the end")
 
     def _receive_batches(self) -> Iterator[Any]:
-        while (message := self.relay.receive("a batch", "the end"))[0] == "a batch":
+        while (message := self._receive("a batch", "the end"))[0] == "a batch":
             yield message[1]
 
     def _take_batch(self, call: str, inputs: Tensor | None, labels: Any, side: Side) -> tuple[Tensor, Any, Side]:
@@ -165,9 +158,36 @@ class Stage(ForwardGradient):
         if self._messages.size > 1 and not self._has_received:
             raise SettingError("call", call, "needs the same batch on all stages: loop over stage.receive(loader)")
         if self._messages.rank:
-            inputs, labels, side = self.relay.receive_outputs(call)
-        inputs, self.relay.side = self._check_batch(inputs, side)
-        return inputs, labels, self.relay.side
+            inputs, labels, side = self._receive_outputs(call)
+        inputs, self._side = self._check_batch(inputs, side)
+        return inputs, labels, self._side
+
+    def _send_on(self, kind: str, content: Any = None) -> None:
+        if not self.is_last:
+            self._messages.send(self._messages.rank + 1, kind, content)
+
+    def _receive(self, *kinds: str) -> tuple[str, Any]:
+        device = next(self.parameters(), torch.empty(0)).device
+        return self._messages.receive(self._messages.rank - 1, *kinds, device=device)
+
+    def _send_outputs(self, call: str, outputs: Tensor, labels: Any) -> None:
+        """Send the outputs on, with all else that the next stage needs of this batch."""
+        handed = [part.shared.handed.get(part.index + 1) for part in self._list_parts()[-1:]]
+        self._send_on(call, (outputs, labels, self._side, handed))
+
+    def _receive_outputs(self, call: str) -> tuple[Tensor, Any, Side]:
+        outputs, labels, side, handed = self._receive(call)[1]
+        for part, values in zip(self._list_parts(), handed, strict=False):
+            if part.index:
+                part.shared.handed[part.index] = tree_map_only(torch.device, lambda _: outputs.device, values)
+        return outputs, labels, side
+
+    def _list_parts(self) -> list[ModelPart]:
+        chain = nn.ModuleList([self.blocks, self.auxiliaries[-1] if self.is_last else None])
+        return [module for module in chain.modules() if isinstance(module, ModelPart)]
+
+    def _make_estimation(self, net: RepeatedPasses, noise: Draw, **options: Any) -> Estimation:
+        return _StageEstimation(self, replace(net, offset=self._offset, has_last_block=self.is_last), noise, **options)
 
     def backward(
         self, inputs: Tensor | None = None, labels: Any = None, accumulate: bool = False, **side: Any
@@ -191,7 +211,7 @@ class Stage(ForwardGradient):
         with side_inputs.passing_side_inputs(side, [self.blocks, self.auxiliaries]):
             for block in self.blocks:
                 features = run_module(block, features)
-            self.relay.send_outputs("predict", features, labels)
+            self._send_outputs("predict", features, labels)
             return run_module(self.auxiliaries[-1], features, "auxiliary")
 
     def forward(self, *batch: Any, **side: Any) -> Tensor:
@@ -242,78 +262,57 @@ class _Numbered(nn.ModuleList):
         return [*self][index]
 
 
-class _StageRelay(Relay):
+class _StageEstimation(Estimation):
     """Sends a stage's outputs on and, for the global target, the tangents of all blocks so far."""
 
-    def __init__(self, messages: Messages, stage: Stage) -> None:
-        self.is_last = messages.rank == messages.size - 1
-        self._messages = messages
-        self._stage = stage
-        self.side: Side = {}  # of the current batch
-        self._tangents: dict[int, Tensor] = {}  # at this stage's output, by its own blocks
+    def __init__(self, stage: Stage, net: RepeatedPasses, noise: Draw, **options: Any) -> None:
+        super().__init__(net, noise, **options)
+        self.stage = stage
+        self.tangents: dict[int, Tensor] = {}  # at this stage's output, by its own blocks
 
-    def send_on(self, kind: str, content: Any = None) -> None:
-        if not self.is_last:
-            self._messages.send(self._messages.rank + 1, kind, content)
+    def forward_block(self, index: int, inputs: Tensor) -> BlockPass:
+        block_pass = super().forward_block(index, inputs)
+        if index == len(self.stage.blocks) - 1:
+            self.stage._send_outputs("backward", block_pass.outputs, self.net.labels)
+        return block_pass
 
-    def receive(self, *kinds: str) -> tuple[str, Any]:
-        device = next(self._stage.parameters(), torch.empty(0)).device
-        return self._messages.receive(self._messages.rank - 1, *kinds, device=device)
+    def differentiate_along(self, block_pass: BlockPass, guesses: dict[str, Vector]) -> Tensor:
+        """If the loss is in a later stage, return 1 as a placeholder. `run_blocks` applies the real derivative."""
+        if self.stage.is_last or not _needs_tangents(self.method):
+            return super().differentiate_along(block_pass, guesses)
+        perturbation = self.space.perturb(block_pass, guesses)
 
-    def send_outputs(self, call: str, outputs: Tensor, labels: Any) -> None:
-        """Send the outputs on, with all else that the next stage needs of this batch."""
-        handed = [part.shared.handed.get(part.index + 1) for part in self._list_parts()[-1:]]
-        self.send_on(call, (outputs, labels, self.side, handed))
-
-    def receive_outputs(self, call: str) -> tuple[Tensor, Any, Side]:
-        outputs, labels, side, handed = self.receive(call)[1]
-        for part, values in zip(self._list_parts(), handed, strict=False):
-            if part.index:
-                part.shared.handed[part.index] = tree_map_only(torch.device, lambda _: outputs.device, values)
-        return outputs, labels, side
-
-    def _list_parts(self) -> list[ModelPart]:
-        chain = nn.ModuleList([self._stage.blocks, self._stage.auxiliaries[-1] if self.is_last else None])
-        return [module for module in chain.modules() if isinstance(module, ModelPart)]
-
-    def pass_on(self, block_pass: BlockPass, labels: Any) -> None:
-        if block_pass.index == len(self._stage.blocks) - 1:
-            self.send_outputs("backward", block_pass.outputs, labels)
-
-    def defer(self, net: RepeatedPasses, block_pass: BlockPass, perturbation: Perturbation) -> Tensor:
         def compute_outputs(moved: Any) -> Tensor:
-            with net.running("blocks", block_pass.index):
+            with self.net.running("blocks", block_pass.index):
                 features = perturbation.outputs(moved)
-            return self._run_from(net, features, block_pass.index + 1)
+            return self._run_from(features, block_pass.index + 1)
 
-        with frozen_statistics(self._stage):
+        with frozen_statistics(self.stage):
             tangent = compute_jvp(compute_outputs, perturbation.at, perturbation.along)
-        self._tangents[self.offset + block_pass.index] = tangent
+        self.tangents[self.net.offset + block_pass.index] = tangent
         return block_pass.outputs.real.new_ones(())
 
-    def _run_from(self, net: RepeatedPasses, features: Tensor, first: int) -> Tensor:
+    def _run_from(self, features: Tensor, first: int = 0) -> Tensor:
         """Run features through the blocks from the `first` on. The last stage returns the loss."""
-        for index in range(first, len(net.blocks)):
-            features = net.run_block(index, copy_if_modified(net.blocks[index], features))
-        return net.compute_loss(len(net.blocks) - 1, features) if self.is_last else features
+        for index in range(first, len(self.net.blocks)):
+            features = self.net.run_block(index, copy_if_modified(self.net.blocks[index], features))
+        return self.net.compute_loss(self.last, features) if self.stage.is_last else features
 
-    def complete(self, net: RepeatedPasses, gradients: Tensors, coefficients: Tensors) -> None:
-        if not _needs_tangents(self._stage.method):
+    def run_blocks(self) -> None:
+        super().run_blocks()
+        if not _needs_tangents(self.method):
             return
-        messages = self._messages
-        earlier = self.receive("tangents")[1] if messages.rank else []
-        with frozen_statistics(self._stage):
-            by_stage = tree_map_only(
-                Tensor, lambda tangent: compute_jvp(lambda at: self._run_from(net, at, 0), net.inputs, tangent), earlier
-            )
-        if self.is_last:
+        messages = self.stage._messages
+        earlier = self.stage._receive("tangents")[1] if messages.rank else []
+        with frozen_statistics(self.stage):
+            by_stage = tree_map_only(Tensor, partial(compute_jvp, self._run_from, self.net.inputs), earlier)
+        if self.stage.is_last:
             for stage, derivatives in enumerate(by_stage):
                 messages.send(stage, "derivatives", tree_map_only(Tensor, float, derivatives))
             return
-        self.send_on("tangents", [*by_stage, self._tangents])
-        self._tangents = {}
+        self.stage._send_on("tangents", [*by_stage, self.tangents])
         for index, derivative in messages.receive(messages.size - 1, "derivatives")[1].items():
-            for tensors in (gradients, coefficients):
+            for tensors in (self.gradients, self.coefficients):
                 tensors |= {
                     name: derivative * tensor for name, tensor in tensors.items() if name.startswith(f"blocks.{index}.")
                 }
