@@ -15,7 +15,16 @@ from torch.nn import functional
 from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from forward_gradient.conftest import SPACES, Net, assert_as_reference, assert_same, generator, small_net
+from forward_gradient.conftest import (
+    SPACES,
+    Around,
+    Net,
+    assert_as_reference,
+    assert_same,
+    dense_net,
+    generator,
+    small_net,
+)
 from unlocked.errors import SettingError
 from unlocked.forward_gradient import ForwardGradient, Method, forward_mode, jvp_rules, split
 from unlocked.forward_gradient.jvp_rules import JvpRules
@@ -276,3 +285,14 @@ def test_a_single_block_is_refused_where_it_has_no_estimate(
 ) -> None:
     with pytest.raises(SettingError, match=named):
         ForwardGradient([nn.Linear(4, 4)], [auxiliary], method).backward(torch.ones(3, 4), torch.arange(3))
+
+
+@pytest.mark.parametrize("mode", ["forward_mode", "finite_differences"])
+def test_a_classifier_may_return_its_logits_as_hugging_face_does(mode: str) -> None:
+    class Outputs(dict):
+        logits = property(lambda self: self["logits"])
+
+    net = dense_net(nn.Linear(4, 4), nn.Linear(4, 4))
+    net.auxiliaries[-1] = Around(lambda x, layer: Outputs(logits=layer(x)), net.auxiliaries[-1])
+    gradients = (net.estimate("global", "local", mode=name).gradients for name in (mode, "projection"))
+    assert_same(*gradients, atol=1e-6, rtol=1e-5)

@@ -17,7 +17,7 @@ from torch.nn import functional
 from unlocked.forward_gradient.finite_differences import compute_difference
 from unlocked.forward_gradient.jvp_rules import check_no_backward_hooks, compute_jvp
 from unlocked.forward_gradient.losses import IGNORED
-from unlocked.forward_gradient.passes import BlockPass, cast_for, frozen_statistics, uses_batch_statistics
+from unlocked.forward_gradient.passes import BlockPass, cast_for, frozen_statistics, run_module, uses_batch_statistics
 from unlocked.forward_gradient.repeated_passes import RepeatedPasses
 from unlocked.forward_gradient.spaces import Space, Vector
 from unlocked.vision.predsim import Predsim
@@ -74,7 +74,7 @@ def directional_derivatives(
                 return net.compute_loss(end, features)
             with net.running("auxiliaries", end):
                 features, labels = cast_for(head, features, net.labels)
-                return compute_sample_losses(net.loss, head(features), labels)
+                return compute_sample_losses(net.loss, run_module(head, features, "auxiliary"), labels)
 
         if step is None:
             check_no_backward_hooks(*modules)

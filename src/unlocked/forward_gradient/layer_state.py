@@ -27,8 +27,7 @@ def list_holders(*modules: nn.Module) -> list[Holder]:
     created = (
         layer for layer in layers if not (isinstance(layer, LazyModuleMixin) and layer.has_uninitialized_params())
     )
-    holders = (holder for layer in created for holder in (vars(layer), get_slots(layer, "buffers")))
-    return [holder for holder in holders if isinstance(holder, dict)]  # TorchScript keeps its buffers elsewhere
+    return [holder for layer in created for holder in (vars(layer), get_slots(layer, "buffers"))]
 
 
 def copy_values(values: Sequence[Any]) -> list[Any]:

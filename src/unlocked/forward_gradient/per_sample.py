@@ -36,9 +36,7 @@ from unlocked.forward_gradient.jvp_rules import compute_jvp
 from unlocked.forward_gradient.passes import NO_SAMPLE_GRADIENTS, LayerCall
 
 CHUNK_BYTES = {"cpu": 2**23, "cuda": 2**28}  # of contributions formed at once: fits a CPU cache, or keeps a GPU busy
-KEPT_CHUNKS = (
-    4  # a parameter's contributions are kept for their weighted sum if they fit into this many times `CHUNK_BYTES`
-)
+KEPT_CHUNKS = 4  # a parameter's contributions are kept for their weighted sum if they fit into this many chunks
 BATCH_NORMS = (nn.BatchNorm1d, nn.BatchNorm2d, nn.BatchNorm3d)
 REPARAMETRISED = (BasePruningMethod, SpectralNorm, WeightNorm)  # hooks of torch.nn.utils that compute the weight
 CLOSED_FORM = (nn.Linear, nn.Conv2d, nn.GroupNorm, *BATCH_NORMS)

@@ -29,7 +29,7 @@ REMEDY = "write its blocks as an nn.Sequential"
 MAX_CACHED_PATHS = 128  # older ones are recorded again when they are needed
 
 
-def calls_in_order(model: nn.Module, children: Sequence[str], flattens: bool = True) -> bool:
+def calls_in_order(model: nn.Module, children: Sequence[str], flattens: bool) -> bool:
     """Return whether the model's `forward` does nothing but pass its input through these children, in this order.
 
     With `flattens`, the input of the last one has to be flattened. Raises `SettingError` if the model cannot be traced.
@@ -141,16 +141,14 @@ class Forward(SharedForward):
     def divide_valid(self, recordings: Iterator[Recording]) -> Iterator[Path]:
         """Yield the recordings that can be cut. If there is none, raise the error of the first."""
         errors: list[Exception] = []
-        count = 0
+        has_valid = False
         for recorded in recordings:
-            count += 1
             try:
-                path = stretches.divide_at_cuts(recorded, self.cuts, self.later)
+                yield stretches.divide_at_cuts(recorded, self.cuts, self.later)
+                has_valid = True
             except Exception as error:  # the model's own, or a `SettingError`
                 errors.append(error)
-            else:
-                yield path
-        if len(errors) == count:
+        if not has_valid:
             raise errors[0]
 
 
