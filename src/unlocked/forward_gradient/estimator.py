@@ -238,12 +238,13 @@ class Estimation:
         ):
             self.run_blocks()
         losses, correct = _stack_losses(self.head_passes)
-        probe_results = _stack_losses(self.probe_passes) if self.probe_passes else (None, None)
+        probe_results = _stack_losses(self.probe_passes) if self.probe_passes else ()
         true_gradients = {name: gradient for name, gradient in self.true_gradients.items() if name in self.gradients}
         self.measured |= measures.measure_error(measures.ALL_BLOCKS, self.gradients, true_gradients)
         self.measured |= measures.measure_derivatives(self.derivatives)
-        results = self.gradients, losses, correct, self.coefficients, self.measured, notes, *probe_results
-        return Estimate(*results, self.cosines.compute_means())
+        result = Estimate(self.gradients, losses, correct, self.coefficients, self.measured, notes, *probe_results)
+        result.cosines = self.cosines.compute_means()
+        return result
 
     def run_blocks(self) -> None:
         """Fill `gradients` and `coefficients`."""

@@ -5,7 +5,7 @@ passed on to the previous block.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from numbers import Real
 from typing import Any
@@ -131,11 +131,11 @@ def forward_block(
     """
     inputs = inputs.detach().requires_grad_(chained and index > 0 and is_differentiable(inputs))
     is_autocast = precision == "bfloat16"
-    with (
-        nullcontext() if keep_activations else without_activations(),
-        _record_calls(block, len(inputs)) if record_calls else nullcontext([]) as calls,
-        torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast),
-    ):
+    with ExitStack() as stack:
+        if not keep_activations:
+            stack.enter_context(without_activations())
+        calls = stack.enter_context(_record_calls(block, len(inputs))) if record_calls else []
+        stack.enter_context(torch.autocast(inputs.device.type, torch.bfloat16, enabled=is_autocast))
         outputs = run_intact(block, inputs)
     check_no_foreign_leaves(f"block {index}", block, inputs, outputs)
     if is_autocast and not outputs.is_complex():
