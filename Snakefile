@@ -15,7 +15,10 @@ from snakemake.utils import min_version
 min_version("9.27")
 
 
-configfile: f"{workflow.current_basedir}/configs/config.yaml"
+include: "workflow/rules/internals.smk"
+
+
+configfile: f"{WORKFLOW_FOLDER}/configs/config.yaml"
 
 
 report: "workflow/report/workflow.rst"

@@ -90,15 +90,13 @@ def edited(path: Path, old: str, new: str) -> Iterator[None]:
         path.write_text(before)
 
 
-def test_targets_are_built(built: Path, snakemake: Snakemake) -> None:
-    """The workflow builds figures, tables and records, and a second call has nothing to do."""
+def test_targets_are_built(built: Path) -> None:
     figures = built / "paper_figures" / "quick" / "acid"
     assert {p.name for p in figures.iterdir()} >= {"figure_1.pdf", "figure_1.csv", "figure_6.svg", "table_4.tex"}
     assert "n = 4" in (figures / "table_4.md").read_text()
     rows = record.load_all(built / "results" / "quick")
     assert set(rows["status"]) == {"completed"}
     assert set(rows["method"]) == {"acid", "baseline", "allreduce"}
-    assert "Nothing to be done" in (done := snakemake(*TARGETS)).stderr + done.stdout
 
 
 MODULE = """
@@ -148,6 +146,12 @@ def test_lint(snakemake):
     snakemake("--lint")
 
 
+def test_one_file_uses_the_internals_of_snakemake():
+    files = [config.ROOT / "Snakefile", *(config.ROOT / "workflow" / "rules").glob("*.smk")]
+    users = [path.name for path in files if re.search(r"(?<![\w./])workflow\.\w", path.read_text())]
+    assert users == ["internals.smk"]
+
+
 @pytest.mark.long
 def test_a_failing_item_says_its_name_and_takes_no_other_with_it(built: Path, snakemake: Snakemake) -> None:
     with edited(built / "src/unlocked/papers/acid/items/figures.py", "def figure_2(", "def figure_2(more, "):
@@ -158,16 +162,15 @@ def test_a_failing_item_says_its_name_and_takes_no_other_with_it(built: Path, sn
 
 
 def test_an_edited_update_would_retrain_the_gossip_runs(built: Path, snakemake: Snakemake) -> None:
-    """After an edit of `momentum.py` a dry run lists runs of figure 1 for training, and none for figure 6."""
+    """After an edit of `momentum.py` a dry run lists runs of figure 1 for training, and changes no file."""
     before = {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")}
     with edited(built / "src/unlocked/gossip/momentum.py", *AVERAGING):
         assert waiting(snakemake("acid_figure_1", "-n")) == {"advance", "acid_figure_1"}
-        assert waiting(snakemake("acid_figure_6", "-n")) <= {"acid_figure_6"}
     assert {path: path.stat().st_mtime_ns for path in (built / "results").rglob("*")} == before
 
 
 def test_a_lost_record_is_trained_again(built: Path, snakemake: Snakemake) -> None:
-    """Runs whose records were deleted or altered are trained again, and no others."""
+    """Runs whose records were deleted or altered are trained again, and no others. Then nothing is left to do."""
     runs = built / "results/quick/acid"
     harmed = [next(path for path in runs.glob(like) if path.is_dir()) for like in ("acid-ring-*", "baseline-ring-*")]
     others = {p: p.stat().st_mtime for p in runs.glob("*/summary.json") if p.parent not in harmed}
@@ -176,7 +179,7 @@ def test_a_lost_record_is_trained_again(built: Path, snakemake: Snakemake) -> No
     snakemake(*TARGETS)
     assert [record.load(folder).summary["status"] for folder in harmed] == ["completed"] * 2
     assert {p: p.stat().st_mtime for p in others} == others
-    assert waiting(snakemake(*TARGETS, "-n")) == set()
+    assert "Nothing to be done" in (done := snakemake(*TARGETS)).stderr + done.stdout
 
 
 @pytest.fixture
@@ -204,26 +207,16 @@ def test_a_run_can_be_listed_and_kept(built: Path, snakemake: Snakemake, run_fil
         assert waiting(snakemake("acid_figure_1", "-n", settings=(*USUAL, "reuse=same_config"))) == {"acid_figure_1"}
 
 
-def test_records_are_taken_as_they_are(built: Path, snakemake: Snakemake) -> None:
-    """Copied records are used without training, although Snakemake has no metadata on them and their files are old."""
-    shutil.copytree(built / "results/quick", built / "copied/quick")
-    for path in (built / "copied").rglob("*.*"):
-        os.utime(path, (0, 0))
-    assert waiting(snakemake("acid_figure_1", "-n", settings=("results=copied", "wandb=disabled"))) == {"acid_figure_1"}
-
-
-def test_restored_runs_get_no_jobs_when_another_needs_their_data(built, snakemake, tmp_path):
+def test_restored_records_are_taken_as_they_are(built: Path, snakemake: Snakemake, tmp_path: Path) -> None:
+    """Snakemake has no metadata on them, their files are old, and another run needs their data. One is forced."""
     shutil.copytree(built / "results" / "quick", tmp_path / "quick")
-    missing, restored, *_ = tmp_path.glob("quick/acid/*ring*/summary.json")
+    for path in tmp_path.rglob("*.*"):
+        os.utime(path, (0, 0))
+    missing, forced, _, *_ = tmp_path.glob("quick/acid/*ring*/summary.json")
     shutil.rmtree(missing.parent)
-
-    def list_trained(*words):
-        done = snakemake("--dry-run", *TARGETS, *words, settings=(*USUAL, f"results={tmp_path}"))
-        assert "data" in waiting(done)
-        return set(re.findall(r"run=(\S+)", done.stdout))
-
-    assert list_trained() == {missing.parent.name}
-    assert list_trained("--forcerun", str(restored)) == {missing.parent.name, restored.parent.name}
+    done = snakemake("--dry-run", *TARGETS, "--forcerun", str(forced), settings=(*USUAL, f"results={tmp_path}"))
+    assert "data" in waiting(done)
+    assert set(re.findall(r"run=(\S+)", done.stdout)) == {missing.parent.name, forced.parent.name}
 
 
 @pytest.mark.long

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
 
-sys.path.insert(0, str(Path(str(workflow.current_basedir)).parents[1] / "src"))
+sys.path.insert(0, str(WORKFLOW_FOLDER / "src"))
 from unlocked._utils import paths
 from unlocked.errors import DataError, SettingError, StorageError, choose
 from unlocked.training import allocator
@@ -51,14 +51,13 @@ SCALE = PLAN.scale.name
 DATA_ROOT = str(PLAN.runtime.get("data_root", "data"))
 # A folder for each root: when a parameter changes, Snakemake makes the file again but forgets the jobs that wait for it.
 CHECKED = RESULTS / ("data" if DATA_ROOT == "data" else f"data-{revision.digest(DATA_ROOT)}")
-STARTED = time.time() if workflow.is_main_process else float(os.environ.get("UNLOCKED_STARTED", time.time()))
+STARTED = time.time() if IS_MAIN_PROCESS else float(os.environ.get("UNLOCKED_STARTED", time.time()))
 OPTIONS = f"{SETUP.format_options()} --figures {shlex.quote(str(SETUP.figures))}"
 # Empty outputs of jobs that have no other. They stay, so such a job has `STARTED` as a parameter and runs in every call.
 FLAGS = f".snakemake/flags/{revision.digest(str(RESULTS), str(SETUP.figures))}/{SCALE}"
 DISTANCES = f"{RESULTS}/paper/check.txt"
-IS_MAIN_SNAKEFILE = Path(workflow.main_snakefile).resolve() == paths.ROOT / "Snakefile"
-WAITING = list_waiting(SETUP) if workflow.is_main_process else set()
-TRAIN = workflow.modifier.modify_rulename("train")  # a workflow that imports this one can rename it
+IS_MAIN_SNAKEFILE = Path(MAIN_SNAKEFILE).resolve() == paths.ROOT / "Snakefile"
+WAITING = list_waiting(SETUP) if IS_MAIN_PROCESS else set()
 
 # Jobs call `python -m unlocked` with this package and, unless they get a conda environment, with this Python.
 os.environ.update(
@@ -70,29 +69,22 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # otherwise each job would comp
 os.environ.pop("SLURM_STEP_NUM_TASKS", None)  # in the shell of `srun -n 4 --pty`, jobs are no ranks of that step
 
 # Limits that `--resources` can change. This machine's GPU trains one run at a time, and so does a cluster's shared job.
-if workflow.is_main_process:
-    limit = "turns" if workflow.nodes else "gpu"
-    if limit not in workflow.global_resources:
-        workflow.register_resource(limit, 1)
-
-
-def is_on_cluster():
-    """Return whether trainings run on other machines. A dry run hides the executor, but not its limit of `jobs`."""
-    return not (workflow.is_main_process and workflow.local_exec) or bool(workflow.dryrun and workflow.nodes)
+if IS_MAIN_PROCESS:
+    limit_resource("turns" if get_job_limit() else "gpu", 1)
 
 
 def count_cores():
-    return min(workflow.resource_settings.cores or 1, os.cpu_count())
+    return min(get_core_limit(), os.cpu_count())
 
 
 def is_check():
-    return IS_MAIN_SNAKEFILE and "check" in workflow.dag_settings.targets
+    return IS_MAIN_SNAKEFILE and "check" in list_targets()
 
 
 @cache
 def get_check():
     with errors_as_one_line():
-        if len(workflow.dag_settings.targets) > 1:
+        if len(list_targets()) > 1:
             raise SettingError("target", "check", "has settings of its own: build other targets in another call")
         return plan_check(config, None if is_on_cluster() else count_cores())
 
@@ -105,15 +97,14 @@ def get_choice():
 
 def choose_for(setup):
     runtime = setup.plan.runtime
-    cores = workflow.resource_settings.cores or 1
+    cores = get_core_limit()
     at_once = max(1, cores // int(runtime.get("threads", 1)))
     if is_on_cluster():
-        at_once = workflow.nodes or cores
+        at_once = get_job_limit() or cores
     elif runtime.get("device", "cpu") != "cpu":
-        at_once = min(at_once, workflow.global_resources.get("gpu").value or at_once)
-    targets = [*map(str, workflow.dag_settings.targets)]
+        at_once = min(at_once, get_resource_limit("gpu") or at_once)
     with errors_as_one_line():
-        choice = choose_work(setup, targets, at_once, 1 if is_on_cluster() else count_cores())
+        choice = choose_work(setup, list_targets(), at_once, 1 if is_on_cluster() else count_cores())
         if setup.pauses or PLAN.study or choice.runs.keys() & setup.catalogue.recorded:
             require_parameters()
     return choice
@@ -121,10 +112,10 @@ def choose_for(setup):
 
 def require_parameters():
     """Refuse the options with which Snakemake would take the flags of an earlier call for finished work."""
-    triggers = sorted(trigger.item_to_choice() for trigger in workflow.rerun_triggers)
+    triggers = list_rerun_triggers()
     if "params" not in triggers:
         raise SettingError("--rerun-triggers", " ".join(triggers), "would skip trainings of this call: add params")
-    if workflow.execution_settings and not workflow.execution_settings.keep_metadata:
+    if drops_metadata():
         raise SettingError("--drop-metadata", True, "would make the next call skip trainings: leave it out")
 
 
@@ -156,9 +147,8 @@ def get_run(wildcards):
 
 
 def list_data(wildcards):
-    """Return the file of a run's data set, if it reads one."""
-    data = get_run(wildcards).data
-    return [ancient(f"{CHECKED}/{data.name}.json")] if data else []
+    """Return the file of a run's data set."""
+    return [ancient(f"{CHECKED}/{get_run(wildcards).data.name}.json")]
 
 
 def list_data_unless_restored(wildcards):
@@ -169,12 +159,12 @@ def list_data_unless_restored(wildcards):
 
 @cache
 def rank_runs():
-    return {name: rank for rank, name in enumerate(reversed(get_choice().runs))} if workflow.is_main_process else {}
+    return {name: rank for rank, name in enumerate(reversed(get_choice().runs))} if IS_MAIN_PROCESS else {}
 
 
 def count_shared_threads(wildcards):
     """Return the threads of a run that gets idle cores, or 0."""
-    if workflow.is_main_process and get_choice().threads > 1:
+    if IS_MAIN_PROCESS and get_choice().threads > 1:
         return get_choice().threads if can_use_threads(PLAN, wildcards.run) else 0
     return 0
 
@@ -186,10 +176,7 @@ def request(resource, wildcards, attempt=1):
 
 def is_launched(wildcards):
     """Return whether srun starts a run's workers as tasks, perhaps on several nodes. Otherwise its job starts them."""
-    if workflow.is_main_process:
-        is_slurm = is_on_cluster() and (workflow.dryrun or workflow.executor_plugin.name == "slurm")
-    else:
-        is_slurm = "SLURM_JOB_ID" in os.environ
+    is_slurm = submits_to_slurm() if IS_MAIN_PROCESS else "SLURM_JOB_ID" in os.environ
     return is_slurm and get_run(wildcards).processes > 1
 
 
@@ -197,22 +184,17 @@ def get_group(wildcards):
     """Return the group of a short run, which shares a cluster's job. A time that is set for `train` is for one run."""
     run = get_run(wildcards)
     is_short = run.processes == 1 and run.estimate().seconds < 60 * PLAN.scale.texts.job_minutes / 10
-    if not (is_short and is_on_cluster()) or "runtime" in workflow.resource_settings.overwrite_resources.get(
-        "train", ()
-    ):
+    if not (is_short and is_on_cluster()) or has_set_resource("train", "runtime"):
         return None
     return "short_runs" if run.device == run.runtime.device else "short_runs_without_gpu"
 
 
 def list_forced():
     """Return the runs that options like `--forcerun` name, or `*` for all. A cluster's jobs are told by `onstart`."""
-    if not workflow.is_main_process:
+    if not IS_MAIN_PROCESS:
         return os.environ.get("UNLOCKED_FORCED", "").split()
-    asked = workflow.dag_settings
-    names = {*asked.forcerun, *(asked.targets if asked.forcetargets else ())}
-    if asked.forceall or TRAIN in names:
-        return ["*"]
-    return [Path(name).parent.name for name in names]
+    names = list_forced_names()
+    return ["*"] if TRAIN in names else [Path(name).parent.name for name in names]
 
 
 def is_forced(wildcards):

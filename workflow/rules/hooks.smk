@@ -1,10 +1,7 @@
 """What a call does before its first job and after its last: it starts the helpers of jobs, and informs the user."""
 
 import atexit
-import logging
-import signal
 import tempfile
-import threading
 from contextlib import suppress
 
 import psutil
@@ -20,9 +17,8 @@ from unlocked.workflow.progress import Progress
 STATE = {}  # what lives as long as the call
 
 
-def pause(stop, *arguments):
-    """Start no more jobs, and ask those on this machine to save a checkpoint. Snakemake alone would wait for them."""
-    stop(*arguments)
+def pause():
+    """Ask the jobs on this machine to save a checkpoint. Snakemake alone would wait for them."""
     if is_on_cluster():
         say("no more jobs are submitted; this call ends with those that run, which `scancel` pauses")
         return
@@ -33,28 +29,12 @@ def pause(stop, *arguments):
                 process.terminate()
 
 
-def lift_default_rate_limit():
-    """Spare a core: with any limit on the rate of jobs, each job adds a timer that never ends (snakemake#3744)."""
-    limit = workflow.scheduling_settings.max_jobs_per_timespan
-    if limit and (limit.max_jobs, limit.timespan) == (100, 1):
-        workflow.scheduler.job_rate_limiter = None
-
-
 def is_brief():
-    return IS_MAIN_SNAKEFILE and SETUP.settings.log == "brief" and not workflow.output_settings.verbose
+    return IS_MAIN_SNAKEFILE and SETUP.settings.log == "brief" and not is_verbose()
 
 
-def is_shown(record):
-    """Return whether a line of Snakemake's is shown. Its jobs and resources would bury our lines and the progress bar."""
-    if record.levelno >= logging.WARNING or workflow.dryrun:
-        return True
-    return "progress" not in STATE and getattr(record, "event", None) not in ("run_info", "resources_info")
-
-
-if workflow.is_main_process and is_brief():
-    for handler in logging.getLogger("snakemake.logging").handlers:
-        if not isinstance(handler, logging.FileHandler):  # the log file stays complete
-            handler.addFilter(is_shown)
+if IS_MAIN_PROCESS and is_brief():  # Snakemake's lines would bury ours and the progress bar
+    shorten_terminal_log(has_begun=lambda: "progress" in STATE)
 
 
 def start_call():
@@ -64,16 +44,14 @@ def start_call():
     if line := SETUP.explain_full_disk():
         sys.exit(f"unlocked: {line}")
     lift_default_rate_limit()
-    # Snakemake's handler takes a lock, and would wait for ever in the thread that holds it.
-    stop = signal.getsignal(signal.SIGTERM)
-    signal.signal(signal.SIGTERM, lambda *arguments: threading.Thread(target=pause, args=(stop, *arguments)).start())
+    extend_sigterm_handler(pause)
     STATE["progress"] = Progress(get_choice(), SETUP.settings.hours, has_bar=is_brief() and sys.stderr.isatty())
     STATE["progress"].start(Path(".snakemake"))
     os.environ.update(UNLOCKED_FORCED=" ".join(list_forced()), UNLOCKED_STARTED=str(STARTED))
     if PLAN.runtime.get("device") == "cuda" and not is_on_cluster():
         STATE["slots"] = tempfile.TemporaryDirectory(prefix="unlocked-")
         os.environ[SLOTS] = STATE["slots"].name
-    if not (workflow.deployment_settings.deployment_method or is_check()):  # otherwise no job could be a fork
+    if not (deploys_software() or is_check()):  # otherwise no job could be a fork
         fork_server.listen(PLAN)
     for line in get_choice().notes:
         say(line)
@@ -82,7 +60,7 @@ def start_call():
 @atexit.register
 def show_dry_run():
     """Snakemake calls no hook in a dry run."""
-    if workflow.dryrun and (get_choice.cache_info().currsize or get_check.cache_info().currsize):
+    if is_dry_run() and (get_choice.cache_info().currsize or get_check.cache_info().currsize):
         for line in get_choice().notes:
             say(line)
 
@@ -114,7 +92,7 @@ def show_results(drawn):
         shown = (map(catalogue.choose_shown, one.cell.possible) for one in select_cells(PLAN, ""))
         filled = [any(map(catalogue.has_result, names)) for names in shown]
         say(f"{sum(filled)} of {len(filled)} cells with a published accuracy have a result at this scale")
-    if "report" in workflow.dag_settings.targets:
+    if "report" in list_targets():
         say(f"open {RESULTS / SCALE / 'report.html'}")
     elif len(drawn) > 3:
         say(

@@ -97,7 +97,7 @@ rule snakemake_report:
     conda:
         "../../environment.yml"
     params:
-        snakefile=workflow.main_snakefile,
+        snakefile=MAIN_SNAKEFILE,
         style=str(PAGE / "style.css"),
         settings=verbatim([f"{key}={json.dumps(value)}" for key, value in config.items()]),
     shell:

@@ -47,5 +47,4 @@ use rule train as advance with:
         call=STARTED,
 
 
-if workflow.is_rule(TRAIN) and workflow.is_rule(name := workflow.modifier.modify_rulename("advance")):
-    workflow.get_rule(name).resources = workflow.get_rule(TRAIN).resources  # with what `--set-resources` gives `train`
+share_resources(TRAIN, ADVANCE)
