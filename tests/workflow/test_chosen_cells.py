@@ -195,6 +195,14 @@ def test_hours_keep_their_order_and_go_on(results, pretend):
     assert tomorrow.keys().isdisjoint(today)
 
 
+def test_hours_train_the_further_seeds_of_rows_without_cells_last(plan, results):
+    in_cells = {name for item in plan.items.values() for cell in item.experiments for name in cell.possible}
+    chosen = [*choose(plan, results, hours=1e6, again=True).runs]
+    further = {*chosen} - in_cells - plan.runs.keys()
+    assert further
+    assert {*chosen[-len(further) :]} == further
+
+
 def test_costs_follow_this_machine(plan, results, pretend):
     """Small copies of Imagenette are decoded faster than expected, which says nothing about CIFAR-10."""
     expected = {}

@@ -21,7 +21,7 @@ lazy from unlocked.report.study_tuning import read_scores
 
 GROUPS = ("papers", *PAPERS, CLAIMS)
 OF_EVERYTHING = ("all", "runs", "report", "gallery", "wandb_report", "snakemake_report")  # targets
-BEGUN, MAIN_CLAIMS, CELLS, OTHERS = range(4)  # the order in which runs are trained
+BEGUN, MAIN_CLAIMS, CELLS, OTHERS, MORE_SEEDS = range(5)  # the order in which runs are trained
 LONG = 300.0  # estimated seconds from which a run is worth more than one thread
 MOST_THREADS = 16
 
@@ -196,7 +196,7 @@ def _sort_runs(setup: Setup, names: Sequence[str]) -> list[str]:
     """Return runs in the order of training, so that a budget ends with verdicts and whole tables.
 
     Runs under way are followed by the cheapest pair for each part of the main claims; by the papers' cells and
-    curves, seed after seed; and by our own items, one after the other.
+    curves, seed after seed; by our own items, one after the other; and by the `more_seeds` of rows without a cell.
     """
     plan = setup.plan
     seconds = setup.catalogue.estimate_seconds
@@ -213,6 +213,7 @@ def _sort_runs(setup: Setup, names: Sequence[str]) -> list[str]:
     for number, item in enumerate(plan.items.values()):
         for name in item.runs:
             ranks.setdefault(name, (OTHERS, number))
+    ranks |= {name: (MORE_SEEDS, plan.possible_runs[name].seed) for name in names if name not in ranks}
     ranks |= {name: (BEGUN, 0) for name in names if setup.catalogue.find_checkpoint(name)}
     return sorted(names, key=lambda name: (ranks[name], seconds(name), name))
 
