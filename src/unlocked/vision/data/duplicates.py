@@ -1,11 +1,10 @@
 """Finds identical images among a user's own, which must not be both trained and tested on."""
 
 import hashlib
-import io
 from collections.abc import Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
+lazy from PIL.Image import Image
 
 from unlocked.vision.data import viewer
 
@@ -17,17 +16,11 @@ THREADS = 4
 def hash_pixels(contents: Iterable[bytes], window: viewer.Window) -> list[str]:
     """Return a digest of what each encoded image shows, whatever its format and metadata; empty if it shows nothing."""
 
-    def hash_one(content: bytes) -> str:
-        try:
-            image = viewer.decode_to_8_bits(viewer.open_image(io.BytesIO(content)), least=LEAST_PIXELS, window=window)
-        except MemoryError:
-            raise
-        except Exception:  # a damaged file can cause almost any
-            return ""
+    def hash_one(image: Image) -> str:
+        image = viewer.decode_to_8_bits(image, least=LEAST_PIXELS, window=window)
         return hashlib.sha256(ascii(image.size).encode() + image.tobytes()).hexdigest()[:32]
 
-    with ThreadPoolExecutor(THREADS) as pool:
-        return [*pool.map(hash_one, contents, buffersize=2 * THREADS)]
+    return [digest or "" for digest in viewer.map_images(hash_one, contents, THREADS)]
 
 
 def find_originals(digests: Sequence[str], names: Sequence[str] = ()) -> np.ndarray:

@@ -7,11 +7,9 @@ and so are training images that the test set has too.
 import dataclasses
 import functools
 import hashlib
-import io
 import itertools
 import os
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -100,39 +98,33 @@ class OwnImages(images.EncodedImages):
         """Return images of size × size pixels as any reader does, and a digest of what each training image shows."""
         self._check(verify)
         size = size or self._choose_size()
-        parts = []
-        digests = []
         left_out = list(self.left_out)
         notes = [] if self.about.is_folder else [self.describe_share(self.counts[0])]
-        for name, part in self.parts.items():
-            pixels, labels, is_shown = self._read_part(name, part, size, threads)
-            rows = np.flatnonzero(~is_shown).tolist()
-            left_out += [self._name_image(name, row) for row in rows]
-            shown = np.array(self._pixel_digests[name])[is_shown]
-            if self.test is None:
-                held = self._hold_out(is_shown)
-                parts += [(pixels[~held], labels[~held]), (pixels[held], labels[held])]
-                digests.append(shown[~held])
-                notes.append("a fifth held out for testing")
-            elif name == "train" and self._is_tested_on.any():
-                kept = ~self._is_tested_on[is_shown]
-                parts.append((pixels[kept], labels[kept]))
-                digests.append(shown[kept])
-                notes.append(
-                    f"{plural(int(self._is_tested_on.sum()), 'image')} of the test set left out of the training"
-                )
-            else:
-                parts.append((pixels, labels))
-                digests.append(shown)
+        decoded = {name: self._read_part(name, part, size, threads) for name, part in self.parts.items()}
+        for name, (_, _, is_shown) in decoded.items():
+            left_out += [self._name_image(name, row) for row in np.flatnonzero(~is_shown).tolist()]
+        pixels, labels, is_shown = decoded["train"]
+        digests = np.array(self._pixel_digests["train"])[is_shown]
+        if self.test is None:
+            is_apart = self._hold_out(is_shown)
+            test = pixels[is_apart], labels[is_apart]
+            notes.append("a fifth held out for testing")
+        else:
+            is_apart = self._is_tested_on[is_shown]
+            test = decoded["test"][:2]
+            if shared := int(self._is_tested_on.sum()):
+                notes.append(f"{plural(shared, 'image')} of the test set left out of the training")
+        if is_apart.any():  # otherwise the images stay mapped from the cache, and processes share them
+            pixels, labels, digests = pixels[~is_apart], labels[~is_apart], digests[~is_apart]
         if left_out:
             files = plural(len(left_out), "file")
             named = _name_some(left_out)
             say(f"left out {files} without a readable image or a class: {named}{viewer.advise_on_formats(left_out)}")
             notes.append(f"{files} left out")
-        if not all(len(labels) for _, labels in parts):
+        if not (len(labels) and len(test[1])):
             right = "add some, or arrange them as train/<class>/ and test/<class>/"
             raise DataError(f"{self.source}: has too few distinct, readable images to train and to test on: {right}")
-        return (parts[0], parts[1], self.source, ", ".join(filter(None, notes))), digests[0]
+        return ((pixels, labels), test, self.source, ", ".join(filter(None, notes))), digests
 
     def _name_image(self, name: str, row: int) -> str:
         part = self.parts[name]
@@ -198,7 +190,9 @@ class OwnImages(images.EncodedImages):
                 break
         return min(largest, self.about.size) or self.about.size
 
-    def _read_part(self, name: str, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, ...]:
+    def _read_part(
+        self, name: str, part: Encoded, size: int, threads: int
+    ) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         """Return the images of a part that can be decoded, their labels, and for each image whether it can."""
         labels = self.labels[name]
         if not self.about.in_memory:
@@ -215,30 +209,19 @@ class OwnImages(images.EncodedImages):
 
     def _decode(self, part: Encoded, size: int, threads: int) -> tuple[np.ndarray, list[bool]]:
         """Return the images that can be decoded, uint8 (N, channels, size, size), and for each image whether it can."""
-        pixels = np.empty((len(part.classes), self.about.channels, size, size), np.uint8)
+        channels = self.about.channels
+        scale = functools.partial(
+            viewer.crop_and_scale, channels=channels, size=size, window=self.window, by_area=not self.about.is_folder
+        )
+        pixels = np.empty((len(part.classes), channels, size, size), np.uint8)
         is_shown = []
         count = 0
-        contents = part.contents()
-        with ThreadPoolExecutor(threads) as pool:
-            while chunk := list(itertools.islice(contents, 8 * threads)):  # only a few files are in memory at a time
-                for image in pool.map(self._scale, chunk, itertools.repeat(size)):
-                    is_shown.append(image is not None)
-                    if image is not None:
-                        pixels[count] = image
-                        count += 1
+        for image in viewer.map_images(scale, part.contents(), threads):
+            is_shown.append(image is not None)
+            if image is not None:
+                pixels[count] = image
+                count += 1
         return pixels[:count], is_shown
-
-    def _scale(self, content: bytes, size: int) -> np.ndarray | None:
-        """Return an image as uint8 (channels, size, size), or None if it cannot be decoded."""
-        try:
-            image = viewer.open_image(io.BytesIO(content))
-            return viewer.crop_and_scale(
-                image, self.about.channels, size, self.window, by_area=not self.about.is_folder
-            )
-        except MemoryError:
-            raise
-        except Exception:  # a damaged file can cause almost any
-            return None
 
 
 def find(about: Description, root: Path) -> OwnImages | None:

@@ -8,7 +8,8 @@ import importlib
 import io
 import os
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import IO
 
@@ -72,6 +73,21 @@ def read_headers(contents: Iterable[bytes]) -> Iterable[Image.Image]:
     for content in contents:
         with suppress(Exception):
             yield open_image(io.BytesIO(content))
+
+
+def map_images[T](decode: Callable[[Image.Image], T], contents: Iterable[bytes], threads: int) -> Iterator[T | None]:
+    """Yield `decode(image)` for each encoded image, or None if it shows nothing. Few are in memory at a time."""
+
+    def try_decoding(content: bytes) -> T | None:
+        try:
+            return decode(open_image(io.BytesIO(content)))
+        except MemoryError:
+            raise
+        except Exception:  # a damaged file can cause almost any
+            return None
+
+    with ThreadPoolExecutor(threads) as pool:
+        yield from pool.map(try_decoding, contents, buffersize=8 * threads)
 
 
 def has_high_bit_depth(image: Image.Image) -> bool:
