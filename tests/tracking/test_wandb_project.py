@@ -6,6 +6,7 @@ import math
 import shutil
 
 import pytest
+from wandb_workspaces.reports.v2 import Report
 from wandb_workspaces.reports.v2.internal import Spec
 from wandb_workspaces.workspaces.internal import WorkspaceViewspec
 
@@ -230,13 +231,11 @@ def test_a_scale_with_a_long_name(monkeypatch, tmp_path):
     assert all(selected(server, runs) for runs, _ in grids(server))
 
 
-@pytest.mark.parametrize(
-    ("url", "pages", "address"),
-    [
-        ("https://a.b/team/unlocked?nw=x", "https://a.b/wandb", "https://a.b/wandb/team/unlocked?nw=x"),
-        ("https://a.b/wandb/team/unlocked?nw=x", "https://a.b/wandb/", "https://a.b/wandb/team/unlocked?nw=x"),
-        ("https://a.b/team/unlocked/reports/A²--x==", "https://a.b", "https://a.b/team/unlocked/reports/A%C2%B2--x=="),
-    ],
-)
-def test_addresses_keep_the_path_of_the_pages(url, pages, address):
-    assert reports._address(url, TO, pages) == address
+def test_addresses_keep_the_path_of_the_pages(three, monkeypatch, tmp_path):
+    monkeypatch.setenv("WANDB_APP_URL", "http://127.0.0.1/pages")  # only printed
+    with wandb_here(monkeypatch, tmp_path) as server:
+        server.projects.append("unlocked")
+        view = reports.save_view(reports.make_overview_view(three, TO))
+        report = reports.save_report(Report(**TO, title="A²CiD²"), TO)
+    assert view.startswith("http://127.0.0.1/pages/team/unlocked?nw=")
+    assert report.startswith("http://127.0.0.1/pages/team/unlocked/reports/A%C2%B2CiD")

@@ -19,6 +19,7 @@ from typing import Any
 
 import pandas as pd
 import pytest
+import wandb_workspaces.reports.v2 as library
 
 from fakes import SMALL, fake_sources, wandb_here
 from unlocked import cli
@@ -32,7 +33,6 @@ from unlocked.store import archive
 from unlocked.store.integrity import folder_of
 from unlocked.tracking import logger, reports, summary_run
 
-library = pytest.importorskip("wandb_workspaces.reports.v2", reason="wandb-workspaces is not installed")
 Spec = dict[str, Any]
 LEET = Path(sys.executable).with_name("wandb")
 
@@ -278,30 +278,26 @@ def test_the_first_screen(sources: Sources) -> None:
     drawn = [panel.config for panel in section.panels]
     assert {"consensus_distance", "test_accuracy"} <= {metric for panel in drawn for metric in panel.metrics}
     assert [(panel.group_agg, panel.group_area) for panel in drawn] == [("mean", "minmax")] * 5
-    assert [key.name for key in own.run_sets[0].grouping] == ["jobType", "group"]
+    assert [key.name for key in own.run_sets[0].grouping] == ["group"]
 
 
-def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path) -> None:
-    """W&B reads from the offline run a picture or table per built item, the files as an artifact, and the verdicts."""
+def test_the_summary_of_a_scale(sources: Sources, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server gets a picture or table per built item, the files as an artifact, and the verdicts."""
     own = Sources(sources.plan, tmp_path, shutil.copytree(sources.figures, tmp_path / "figures"))
     shutil.move(own.figures / "quick" / "acid", own.figures / "partial" / "quick" / "acid")  # both folders count
     evidence = gather_evidence(list_scales(own))
-    summary_run.send(own, evidence, {"entity": "", "project": "unlocked"}, "offline")
-    (path,) = tmp_path.rglob("*.wandb")
-    line = [LEET, "leet", "inspect", "--json", path]
-    done = subprocess.run(line, capture_output=True, text=True, check=True, timeout=60)
-    entries = [json.loads(text) for text in done.stdout.splitlines()]
-    (history,) = [entry["history"]["item"] for entry in entries if entry["type"] == "history"]
-    assert history["acid_figure_1._type"] == history["overview._type"] == "image-file"
-    assert history["acid_table_4._type"] == history["runs._type"] == "table-file"
-    artifacts = [entry["artifact"] for entry in entries if entry["type"] == "artifact"]
-    (results,) = [own for own in artifacts if own["type"] == "results"]
+    with wandb_here(monkeypatch, tmp_path) as server:
+        summary_run.send(own, evidence, {"entity": "team", "project": "unlocked"})
+    (run,) = server.runs.values()
+    (history,) = run["history"]
+    assert history["acid_figure_1"]["_type"] == history["overview"]["_type"] == "image-file"
+    assert history["acid_table_4"]["_type"] == history["runs"]["_type"] == "table-file"
+    (results,) = [artifact for artifact in server.artifacts.values() if artifact["type"] == "results"]
     assert results["name"] == "results-quick"
-    paths = {file["path"] for file in results["manifest"]["contents"]}
-    assert {"acid/figure_1.pdf", "acid/table_4.tex"} <= paths
+    assert {"acid/figure_1.pdf", "acid/table_4.tex"} <= {*results["files"]}
     verdicts = {f"verdict/{name}": finding.verdict for name, finding in evidence.findings.items()}
     assert verdicts["verdict/A2"] == "inconclusive"  # not that of the scale
-    assert verdicts in [entry["summary"]["update"] for entry in entries if entry["type"] == "summary"]
+    assert verdicts.items() <= run["summary"].items()
 
 
 def test_the_table_of_all_runs(sources: Sources) -> None:
@@ -401,10 +397,10 @@ def test_dry_run(sources: Sources, command: Callable[..., int], capsys: pytest.C
     assert not list((sources.results / "quick").glob("wandb_report_*"))
 
 
-def test_package_missing(
-    command: Callable[..., int], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_package_missing(tmp_path: Path) -> None:
     """Without the package `wandb-workspaces`, one line says what to install."""
-    monkeypatch.setitem(sys.modules, "wandb_workspaces.reports.v2", None)
-    assert command() == 2
-    assert capsys.readouterr().err.strip().endswith("pip install wandb-workspaces")
+    code = "import sys; sys.modules['wandb_workspaces'] = None; from unlocked import cli; sys.exit(cli.main())"
+    line = [sys.executable, "-c", code, "report", "--wandb"]
+    done = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 2
+    assert "wandb_workspaces is not installed" in done.stderr.splitlines()[-1]

@@ -57,7 +57,6 @@ class Mirror:
         self.run = run
         self.folder = folder
         self.items = items
-        self.begun = False
         self.sent = 0
         self._wandb: Any = None
         self._is_enabled = run.runtime.wandb != "disabled"
@@ -68,15 +67,14 @@ class Mirror:
         `continued` says that the training resumed from a checkpoint. The first call then sends all earlier rows again,
         because W&B may have lost some.
         """
-        if not self.begun:
+        if not self.sent:
             self._submit(self._start, rows[0]["wall_time"], continued)
         self._submit(self._log, rows[self.sent :])
-        self.begun = True
         self.sent = len(rows)
 
     def close(self, exit_code: int, final: Mapping[str, Any]) -> None:
         """Set the final values of the W&B run and end it. Blocks until W&B has written everything."""
-        if self.begun and (last := self._submit(self._finish, exit_code, final)) is not None:
+        if self.sent and (last := self._submit(self._finish, exit_code, final)) is not None:
             last.result()
 
     def _submit(self, call: Callable[..., None], *arguments: Any) -> Future[None] | None:
@@ -223,10 +221,8 @@ def read_id(folder: Path) -> str | None:
 
 def list_ids(name: str) -> list[str]:
     """Return a W&B id, and the ids to use instead if its run was deleted: `a-b`, `a2-b`, `a3-b`."""
-    return [
-        sanitise_name(name),
-        *(sanitise_name(name.replace("-", f"{number}-", 1)) for number in range(2, MOST_IDS + 1)),
-    ]
+    numbers = ("", *range(2, MOST_IDS + 1))
+    return [sanitise_name(name.replace("-", f"{number}-", 1)) for number in numbers]
 
 
 def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **options: Any) -> Any:
@@ -234,27 +230,28 @@ def open_run(run: Run, tags: list[str], wandb_settings: Mapping[str, Any], **opt
 
     `wandb_settings` are settings of W&B, `options` are arguments of `wandb.init`.
     """
-    settings = run.identity()
     options = {**find_destination(run.runtime.wandb_project, run.runtime.wandb_entity), **options}
     wandb_run = wandb.init(
         name=run.id,
         group=group_of(run),
         job_type="training",
         tags=tags,
-        config=settings,
+        config=run.identity(),
         reinit="create_new",  # allows several W&B runs at once
-        settings=wandb.Settings(
-            finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS, **wandb_settings
-        ),
+        settings=make_settings(**wandb_settings),
         **options,
     )
-    axis = "epoch" if "epochs" in settings.get("optim", {}) else "virtual_time"
     for name in ("epoch", "virtual_time"):
         wandb_run.define_metric(name)
-    wandb_run.define_metric("*", step_metric=axis)
+    wandb_run.define_metric("*", step_metric="epoch")
     if not wandb_run.resumed:
         wandb_run.summary.update({"status": UNFINISHED})
     return wandb_run
+
+
+def make_settings(**more: Any) -> Any:
+    """Return W&B's settings for a run, with which `finish` raises `TimeoutError` if the upload takes too long."""
+    return wandb.Settings(finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS, **more)
 
 
 @functools.cache

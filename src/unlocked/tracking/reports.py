@@ -9,11 +9,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from types import ModuleType
 from typing import Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
 lazy import wandb
+lazy import wandb_workspaces.reports.v2 as reports
 lazy import wandb_workspaces.workspaces as workspaces
 lazy from wandb_workspaces.workspaces._api import get_view_dict
 
@@ -40,25 +40,14 @@ _FINISHED = f"SummaryMetric('status') != '{UNFINISHED}'"
 NOWHERE = {"entity": "", "project": ""}  # destination of definitions that are not uploaded
 
 
-def import_reports_api() -> ModuleType:
-    """Import `wandb_workspaces.reports.v2`; raises `DataError` with the command that installs it if it is missing."""
-    try:
-        import wandb_workspaces.reports.v2 as reports
-    except ImportError:
-        raise DataError("the W&B reports need a package that is missing: pip install wandb-workspaces") from None
-    return reports
-
-
 def find_destination(sources: Sources) -> dict[str, str]:
     """Return the entity and project for uploads, from the settings or W&B's environment variables.
 
     The entity is an empty string if neither names one.
     """
     runtime = sources.plan.runtime
-    return {
-        key: name or ""
-        for key, name in logger.find_destination(runtime.get("wandb_project"), runtime.get("wandb_entity")).items()
-    }
+    to = logger.find_destination(runtime.get("wandb_project"), runtime.get("wandb_entity"))
+    return {key: name or "" for key, name in to.items()}
 
 
 def find_varied_settings(item: Item, sources: Sources) -> tuple[list[str], int]:
@@ -103,7 +92,6 @@ def make_panels(item: Item, sources: Sources, groups: int) -> list[Any]:
 
 def make_panel(kind: str, metric: str, place: int, groups: int) -> Any:
     """Return a plot over time, or a bar plot of final values, at position `place` in a grid with two columns."""
-    reports = import_reports_api()
     title = metric.replace("_", " ")
     x = X_AXIS.get(kind, "")
     common = {"groupby_aggfunc": "mean", "groupby_rangefunc": "minmax", "max_runs_to_show": groups}
@@ -121,7 +109,6 @@ def filter_by_tags(*tags: str) -> str:
 
 def make_picture_grid(names: list[str], sources: Sources, to: dict[str, str]) -> Any:
     """Return a panel with figures, which are images of the scale's summary run."""
-    reports = import_reports_api()
     filters = filter_by_tags("summary", f"scale:{sources.plan.scale.name}")
     layout = reports.Layout(x=0, y=0, w=24, h=12)
     return reports.PanelGrid(
@@ -132,7 +119,6 @@ def make_picture_grid(names: list[str], sources: Sources, to: dict[str, str]) ->
 
 def make_curve_grid(item: Item, sources: Sources, to: dict[str, str]) -> Any:
     """Return the panels of an item, which plot the runs that have the tags of this item and of the scale."""
-    reports = import_reports_api()
     (keys, groups) = find_varied_settings(item, sources)
     runs = reports.Runset(
         **to,
@@ -150,7 +136,6 @@ def _show_unfinished(item: Item, sources: Sources, to: dict[str, str]) -> list[A
     runs = [record for record in map(sources.mirrored.get, item.runs) if record and record.unfinished]
     if not runs:
         return []
-    reports = import_reports_api()
     of_scale = filter_by_tags(f"scale:{sources.plan.scale.name}")
     filters = f"{of_scale} and Metric('Name') in {[record.run_id for record in runs]}"
     logged = list_logged_metrics(runs)
@@ -182,7 +167,6 @@ def list_caveats(item: Item, sources: Sources) -> list[str]:
 
 def make_section(item: Item, sources: Sources, to: dict[str, str]) -> list[Any]:
     """Return an item's section: title, picture or table, caption, curves, and the command that rebuilds it."""
-    reports = import_reports_api()
     shown = describe_item(item, sources)
     if not shown["built"]:
         seen = reports.MarkdownBlock(text="*Not built.*")
@@ -201,7 +185,6 @@ def define_reports(
     sources: Sources, to: dict[str, str] = NOWHERE, evidence: EvidenceTable | None = None
 ) -> dict[str, Any]:
     """Return the reports, keyed by paper. Without a destination, this needs no server."""
-    reports = import_reports_api()
     scale = sources.plan.scale
     evidence = evidence or gather_evidence(list_scales(sources))
     by_paper = {}
@@ -246,9 +229,7 @@ def make_overview_view(sources: Sources, to: dict[str, str] = NOWHERE) -> Any:
     drawn = [
         make_panel("over_epochs", metric, place, 10) for place, (metric, _) in enumerate(plotted.most_common(FIRST))
     ]
-    return make_saved_view(
-        scale, f"Runs, {scale} scale", drawn, filter_by_tags(f"scale:{scale}"), ["JobType", "Group"], to
-    )
+    return make_saved_view(scale, f"Runs, {scale} scale", drawn, filter_by_tags(f"scale:{scale}"), ["Group"], to)
 
 
 def list_views(sources: Sources, to: dict[str, str] = NOWHERE) -> Iterator[Any]:
@@ -271,22 +252,24 @@ def has_curves(sources: Sources) -> bool:
 
 
 def write(sources: Sources) -> list[Path]:
-    """Write the definitions of the reports as JSON, in the format of W&B's server; returns the paths of the files."""
+    """Write the definitions of the reports, and return the paths of the files."""
     if not has_curves(sources):
         say(f"{sources.plan.scale.name}: there are no runs with their histories, so the reports have no curves")
-    paths = []
-    for paper, definition in define_reports(sources).items():
-        path = sources.results / sources.plan.scale.name / f"wandb_report_{paper}.json"
-        text = definition._to_model().model_dump_json(by_alias=True, exclude_none=True, indent=1)  # like `save`
-        paths.append(write_text(path, f"{text}\n"))
-    return paths
+    folder = sources.results / sources.plan.scale.name
+    defined = define_reports(sources)
+    return [write_definition(report, folder / f"wandb_report_{paper}.json") for paper, report in defined.items()]
+
+
+def write_definition(report: Any, path: Path) -> Path:
+    """Write a report as the JSON that saving it would send to W&B's server."""
+    return write_text(path, report._to_model().model_dump_json(by_alias=True, exclude_none=True, indent=1) + "\n")
 
 
 def describe_upload(sources: Sources, to: dict[str, str]) -> str:
     """Return a text that lists what an upload would send, and where to. Without a key, that is all runs."""
     there = {}
     if logger.has_key() and logger.is_reachable():
-        to = _name_entity(to)
+        to = complete_destination(to)
         there = sync.fetch_runs(sources, to)
     runs = sync.list_pending(sources, there).values()
     defined = define_reports(sources)
@@ -296,7 +279,7 @@ def describe_upload(sources: Sources, to: dict[str, str]) -> str:
     return "\n".join([*lines, *(f"  report {definition.title!r}" for definition in defined.values())])
 
 
-def _name_entity(to: dict[str, str]) -> dict[str, str]:
+def complete_destination(to: dict[str, str]) -> dict[str, str]:
     """Return the destination with the key's default entity, if it names none."""
     if not (entity := to["entity"] or wandb.Api().default_entity):
         raise DataError("the key has no default entity: name one, --runtime wandb_entity=TEAM")
@@ -312,33 +295,24 @@ def upload(sources: Sources) -> list[str]:
         if logger.has_key():
             raise DataError("nothing was uploaded: run the command again when W&B can be reached and accepts the key")
         return []
-    to = _name_entity(find_destination(sources))
+    to = complete_destination(find_destination(sources))
     sync.upload(sources, to)
     evidence = gather_evidence(list_scales(sources))
     summary_run.send(sources, evidence, to)
-    reports = [reuse_report_id(definition, to).save() for definition in define_reports(sources, to, evidence).values()]
-    saved = [*(reuse_view_id(view).save() for view in list_views(sources, to)), *reports]
-    return [_address(page.url, to, wandb.setup().settings.app_url) for page in saved]
+    addresses = [save_report(report, to) for report in define_reports(sources, to, evidence).values()]
+    return [*map(save_view, list_views(sources, to)), *addresses]
 
 
-def _address(url: str, to: dict[str, str], pages: str) -> str:
-    """Return the URL of a view or report, including the path prefix that `wandb_workspaces` leaves out."""
-    project = f"/{to['entity']}/{to['project']}"
-    parts = urlsplit(url)
-    below = parts.path.removeprefix(urlsplit(pages).path.rstrip("/") + project).removeprefix(project)
-    query = f"?{parts.query}" if parts.query else ""
-    return pages.rstrip("/") + quote(project + below, safe="/=,") + query
+def save_report(report: Any, to: dict[str, str]) -> str:
+    """Save a report in place of the project's with the same title, if there is one, and return its address."""
+    for existing in wandb.Api().reports(f"{to['entity']}/{to['project']}"):  # the runs have created the project
+        if existing.display_name == report.title:
+            report.id = existing.id
+    return quote(report.save().url, safe=":/=,")  # it has the title, with characters such as ²
 
 
-def reuse_report_id(definition: Any, to: dict[str, str]) -> Any:
-    """Give a report the id of the project's report with the same title, if there is one, so that saving replaces it."""
-    for existing in wandb.Api().reports(f"{to['entity']}/{to['project']}"):  # the summary run has created the project
-        definition.id = existing.id if existing.display_name == definition.title else definition.id
-    return definition
-
-
-def reuse_view_id(view: Any) -> Any:
-    """Give a view the id of the project's view with the same name, if there is one, so that saving replaces it."""
+def save_view(view: Any) -> str:
+    """Save a view in place of the project's with the same name, if there is one, and return its address."""
     with suppress(ValueError):
         view._internal_id = get_view_dict(view.entity, view.project, view._internal_name)["id"]
-    return view
+    return str(view.save().url)

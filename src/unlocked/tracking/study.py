@@ -4,10 +4,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-lazy import wandb
+lazy import wandb_workspaces.reports.v2 as library
 
 from unlocked.errors import DataError
-from unlocked.items.output import write_text
 from unlocked.report.sources import Sources
 from unlocked.report.study import Results
 from unlocked.tracking import logger, reports, sync
@@ -15,7 +14,6 @@ from unlocked.tracking import logger, reports, sync
 
 def define_report(results: Results, table: str, to: dict[str, str] = reports.NOWHERE) -> Any:
     """Return the report. `table` is Markdown. Without a destination, this needs no server."""
-    library = reports.import_reports_api()
     study = results.study
     blocks = [library.MarkdownBlock(text=table)]
     for column in study.columns:
@@ -38,23 +36,20 @@ def define_report(results: Results, table: str, to: dict[str, str] = reports.NOW
 
 def write_report(results: Results, table: str, folder: Path) -> None:
     """Write the definition of the report as JSON, in the format of W&B's server."""
-    model = define_report(results, table)._to_model()
-    write_text(folder / "wandb_report.json", model.model_dump_json(by_alias=True, exclude_none=True, indent=1))
+    reports.write_definition(define_report(results, table), folder / "wandb_report.json")
 
 
 def upload_report(results: Results, table: str, sources: Sources) -> str:
     """Upload the runs and the report, and return its address. Raises `DataError` if that fails."""
     if not logger.is_reachable():
         raise DataError("nothing was uploaded: call again when W&B has a key and can be reached")
-    to = reports._name_entity(reports.find_destination(sources))
+    to = reports.complete_destination(reports.find_destination(sources))
     sync.upload(sources, to)
-    saved = reports.reuse_report_id(define_report(results, table, to), to).save()
-    return reports._address(saved.url, to, wandb.setup().settings.app_url)
+    return reports.save_report(define_report(results, table, to), to)
 
 
 def _plot_runs(runs: Mapping[str, Sequence[str]], by: list[str], panels: list[Any], to: dict[str, str]) -> Any:
     """Return panels with a set of runs for each method, grouped `by` some columns."""
-    library = reports.import_reports_api()
     runsets = [
         library.Runset(**to, name=method, filters=f"Metric('Name') in {[*ids]} and {reports.NOT_DIVERGED}", groupby=by)
         for method, ids in runs.items()

@@ -3,7 +3,7 @@
 Its input artifacts describe the data sets, its output artifact contains the results as files.
 """
 
-from typing import Any, Literal
+from typing import Any
 
 lazy import wandb
 
@@ -13,24 +13,14 @@ from unlocked.report import overview
 from unlocked.report.evidence import EvidenceTable
 from unlocked.report.sources import Sources, describe_item
 from unlocked.store.migrations import FINAL_VALUES
-from unlocked.tracking import sync
-from unlocked.tracking.logger import (
-    BASE_SETTINGS,
-    LONGEST_NAME,
-    SECONDS_TO_UPLOAD,
-    list_ids,
-    sanitise_name,
-    shorten_tag,
-)
+from unlocked.tracking import logger, sync
 
 VALUES = ("status", *FINAL_VALUES, "wall_seconds", "commit", "conditions")  # results per run
 KEPT = (".csv", ".zip", ".pdf", ".tex", ".md")  # files that the output artifact contains
 
 
-def send(
-    sources: Sources, evidence: EvidenceTable, to: dict[str, str], mode: Literal["online", "offline"] = "online"
-) -> None:
-    """Write the summary run. Its verdicts are those of `evidence`, and so the same at every scale.
+def send(sources: Sources, evidence: EvidenceTable, to: dict[str, str]) -> None:
+    """Upload the summary run. Its verdicts are those of `evidence`, and so the same at every scale.
 
     A later call updates the run and adds a version of its artifact.
     """
@@ -38,30 +28,26 @@ def send(
     folder = sources.results / sources.plan.scale.name
     folder.mkdir(parents=True, exist_ok=True)
     name = f"{sync.SUMMARY}-{scale}"
-    there = sync.fetch_runs(sources, to) if mode == "online" else {}
-    if mode == "online":
-        name = next(filter(there.__contains__, list_ids(name)), None) or sync.find_free_id(name, to)
+    there = sync.fetch_runs(sources, to)
+    name = next(filter(there.__contains__, logger.list_ids(name)), None) or sync.find_free_id(name, to)
     run = wandb.init(
-        entity=to["entity"] or None,
+        entity=to["entity"],
         project=to["project"],
-        mode=mode,
+        mode="online",
         dir=folder,
-        id=sanitise_name(name),
+        id=name,
         name=f"summary, {scale}",
         job_type="summary",
-        tags=["summary", shorten_tag(f"scale:{scale}")],
+        tags=["summary", logger.shorten_tag(f"scale:{scale}")],
         resume="allow" if name in there else None,
-        settings=wandb.Settings(
-            x_disable_stats=True, finish_timeout=SECONDS_TO_UPLOAD, finish_timeout_raises=True, **BASE_SETTINGS
-        ),
+        settings=logger.make_settings(x_disable_stats=True),
     )
     shown = [describe_item(item, sources) for item in sources.plan.items.values()]
     logged = {own["name"]: to_media(own) for own in shown if own["built"]} | {"runs": tabulate_runs(sources)}
     logged[overview.PICTURE.stem] = wandb.Image(str(paths.current_path(overview.PICTURE)), caption=overview.CAPTION)
     run.log(logged)
-    take = run.use_artifact if mode == "online" else run.log_artifact  # offline runs cannot have input artifacts
     for data in make_data_artifacts(sources):
-        take(data)
+        run.use_artifact(data)
     results = wandb.Artifact(f"results-{scale}", type="results", description=sources.plan.scale.texts.about)
     folders = (
         sources.found(scale),
@@ -73,11 +59,6 @@ def send(
     run.log_artifact(results)
     run.summary.update({f"verdict/{name}": finding.verdict for name, finding in evidence.findings.items()})
     run.finish()
-
-
-def _artifact_name(name: str) -> str:
-    """Return the name of a data set as W&B accepts it for an artifact."""
-    return sanitise_name(name, LONGEST_NAME, r"[^A-Za-z0-9_.-]")
 
 
 def tabulate_runs(sources: Sources) -> Any:
@@ -94,10 +75,9 @@ def make_data_artifacts(sources: Sources) -> list[Any]:
     """Return an artifact for each used copy of a data set, with its source and checksum, but without the data."""
     known = sources.frames.runs.reindex(columns=["data.name", "data_source", "data_checksum"])
     artifacts = []
-    for name, source, checksum in (
-        known.dropna().drop_duplicates(["data.name", "data_checksum"]).itertuples(index=False)
-    ):
-        artifact = wandb.Artifact(_artifact_name(name), "dataset", metadata={"source": source, "checksum": checksum})
+    for name, source, checksum in known.dropna().drop_duplicates(["data.name", "data_checksum"]).to_numpy():
+        accepted = logger.sanitise_name(name, logger.LONGEST_NAME, r"[^A-Za-z0-9_.-]")
+        artifact = wandb.Artifact(accepted, "dataset", metadata={"source": source, "checksum": checksum})
         with artifact.new_file("sha256.txt") as file:  # W&B tells versions apart by their files alone
             file.write(checksum)
         artifacts.append(artifact)
