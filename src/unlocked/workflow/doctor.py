@@ -52,7 +52,7 @@ def examine(root: Path, results: Path) -> Iterator[Finding]:
     yield Finding("python", platform.python_version())
     locked = dict(re.findall(r"^([\w.-]+)==([\w.]+)", (ROOT / "requirements.lock").read_text(), re.MULTILINE))
     yield from (check_version(name, locked.get(name)) for name in PACKAGES)
-    yield Finding("cores", f"{usable_cores()} usable of {os.cpu_count()}")
+    yield Finding("cores", f"{os.process_cpu_count()} usable of {os.cpu_count()}")
     memory = psutil.virtual_memory()
     yield Finding("memory", f"{human_bytes(memory.total)}, {human_bytes(memory.available)} free")
     yield _check_gpus()
@@ -120,10 +120,6 @@ def check_version(name: str, locked: str | None) -> Finding:
         return Finding(name, "not installed", f"{where}pip install {name}{f'=={locked}' if locked else ''}")
     same = locked in (None, here.partition("+")[0])
     return Finding(name, here, "" if same else f"the lock has {locked}: numbers may differ in the last digits")
-
-
-def usable_cores() -> int:
-    return os.process_cpu_count() or 1
 
 
 def check_slurm() -> Finding:

@@ -9,7 +9,7 @@ from unlocked.papers import PAPERS
 from unlocked.papers.run import Run
 from unlocked.planning.config import ROOT, OwnMethods, first_line
 from unlocked.planning.sheet import About, Overrides
-from unlocked.settings import Spec, list_dotted_names, list_fields, list_specs
+from unlocked.settings import Spec, list_fields, list_specs
 from unlocked.workflow.setup import WorkflowSettings
 
 PAGE = ROOT / "docs" / "settings.md"
@@ -84,15 +84,14 @@ def list_free_settings(kind: type[Run]) -> list[tuple[str, Spec]]:
 
 
 def render_page() -> str:
-    trainings = [list_rows(list_free_settings(kind)) for kind in KINDS if "data.name" in list_dotted_names(kind)]
+    trainings = [list_rows(list_free_settings(kind)) for kind in KINDS]
     shared = [row for row in trainings[0] if all(row in rows for rows in trainings)]
     parts = [ABOUT, render_table(shared)]
     for key, paper in PAPERS.items():
         kinds = "".join(f"{number}. {describe_kind(kind)}\n" for number, kind in enumerate(paper.kinds, 1))
         tables = [list_rows(list_free_settings(kind)) for kind in paper.kinds]
-        without_network = {row for rows in tables if rows not in trainings for row in rows}
         parts.append(f"## {paper.title}\n\n`paper: {key}`. Kinds of run:\n\n{kinds}")
-        parts.append(render_table(*tables, without={*shared} - without_network))
+        parts.append(render_table(*tables, without=shared))
     runtimes = "".join(f"{number}. {first_line(cls)}\n" for number, cls in enumerate(RUNTIMES, 1))
     parts += [RUNTIME, runtimes, render_table(*(list_rows(list_fields(cls)) for cls in RUNTIMES))]
     scales = [*list_fields(Overrides), *list_fields(About)]
@@ -118,7 +117,7 @@ Numbers also have a generous upper bound, which an error names.
 
 ## All trainings
 
-Runs that train a network have these settings, and those of their paper below.
+All runs have these settings, and those of their paper below.
 """
 RUNTIME = """## How runs are executed
 
