@@ -1,6 +1,7 @@
 """Tests the W&B reports, their upload to a fake server, and offline runs, which W&B's own viewer must read."""
 
 import dataclasses
+import importlib
 import json
 import os
 import pty
@@ -397,10 +398,11 @@ def test_dry_run(sources: Sources, command: Callable[..., int], capsys: pytest.C
     assert not list((sources.results / "quick").glob("wandb_report_*"))
 
 
-def test_package_missing(tmp_path: Path) -> None:
+def test_package_missing(
+    command: Callable[..., int], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Without the package `wandb-workspaces`, one line says what to install."""
-    code = "import sys; sys.modules['wandb_workspaces'] = None; from unlocked import cli; sys.exit(cli.main())"
-    line = [sys.executable, "-c", code, "report", "--wandb"]
-    done = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, timeout=300)
-    assert done.returncode == 2
-    assert "wandb_workspaces is not installed" in done.stderr.splitlines()[-1]
+    monkeypatch.setitem(sys.modules, "wandb_workspaces.reports.v2", None)
+    importlib.reload(reports)  # which makes its imports lazy again
+    assert command() == 2
+    assert "wandb_workspaces is not installed" in capsys.readouterr().err.splitlines()[-1]
