@@ -42,7 +42,8 @@ def load_shipped() -> list[Record]:
 
     def is_plotted(record: Record) -> bool:
         settings = flatten(record.run.identity())
-        return record.run.paper == PAPER and any(not list_differences(PAPER, curve, settings) for curve in curves)
+        has_curves = is_published(record.run, FIGURES)
+        return has_curves and any(not list_differences(PAPER, curve, settings) for curve in curves)
 
     packs = shipped_files.list_packs(shipped_files.PARTIAL / "paper" / shipped_files.TABLE)
     latest = {record.run_id: record for pack in packs for record in archive.read_as_trained(pack, Path())}

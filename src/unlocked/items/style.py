@@ -120,7 +120,8 @@ def label_log_axis(axis: Axis) -> None:
     """
     low, high = sorted(axis.get_view_interval())
     if axis.get_scale() == "log" and low <= 0:
-        axis.axes.set(**{f"{axis.axis_name}scale": "linear"})
+        set_scale = axis.axes.set_xscale if axis is axis.axes.xaxis else axis.axes.set_yscale
+        set_scale("linear")
     if axis.get_scale() != "log" or high / low > 100 or isinstance(axis.get_major_locator(), FixedLocator):
         return
 
