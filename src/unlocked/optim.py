@@ -10,6 +10,8 @@ from dataclasses import dataclass
 import torch
 from torch import Tensor, nn
 
+from unlocked._utils.torch_internals import foreach_add, foreach_add_, foreach_mul, foreach_mul_, foreach_sub_
+
 
 def build_decay_vector(model: nn.Module, weight_decay: float) -> Tensor:
     """Return the weight decay of each entry of the flat parameter vector (d,): 0 for biases, norms and frozen ones."""
@@ -60,17 +62,17 @@ def step_(
     Creating a `torch.optim.SGD` would import torch's compiler, which takes longer than a short run.
     """
     tensors = list(parameters.values())
-    decayed = torch._foreach_add([gradients[name] for name in parameters], tensors, alpha=decay)
+    decayed = foreach_add([gradients[name] for name in parameters], tensors, alpha=decay)
     directions = dict(zip(parameters, decayed, strict=True))
     if buffered := [name for name in parameters if name in buffers]:
-        torch._foreach_mul_([buffers[name] for name in buffered], momentum)
-        torch._foreach_add_([buffers[name] for name in buffered], [directions.pop(name) for name in buffered])
+        foreach_mul_([buffers[name] for name in buffered], momentum)
+        foreach_add_([buffers[name] for name in buffered], [directions.pop(name) for name in buffered])
     buffers.update(directions)
     steps = [buffers[name] for name in parameters]
     if isinstance(lr, Tensor):
-        torch._foreach_sub_(tensors, torch._foreach_mul(steps, lr))
+        foreach_sub_(tensors, foreach_mul(steps, lr))
     else:
-        torch._foreach_add_(tensors, steps, alpha=-lr)
+        foreach_add_(tensors, steps, alpha=-lr)
 
 
 def pop_mean_loss_(losses: Tensor) -> float | None:

@@ -28,9 +28,15 @@ enable_python_dispatcher = _python_dispatcher.enable_python_dispatcher
 reparametrized = _reparametrize_module  # `functional_call` as a context
 set_grad_enabled = torch._C._set_grad_enabled  # what a `TorchFunctionMode` sees of `no_grad` and its like
 set_forward_grad_enabled = torch._C._set_fwd_grad_enabled
+log_softmax_backward = torch.ops.aten._log_softmax_backward_data  # gives the bits of autograd
+COMPILER_MODULE = "torch._dynamo"  # slow to import, which optimisers and DistributedDataParallel do at first use
 
 # `torch.foreach` adds Python to each call, and torch 2.11 lacks it, with which the runs on a GPU were trained.
+foreach_add = torch._foreach_add
+foreach_add_ = torch._foreach_add_
 foreach_copy_ = torch._foreach_copy_
+foreach_mul = torch._foreach_mul
+foreach_mul_ = torch._foreach_mul_
 foreach_norm = torch._foreach_norm
 foreach_sub_ = torch._foreach_sub_
 foreach_zero_ = torch._foreach_zero_

@@ -15,7 +15,7 @@ import torch.nn.functional as F
 from torch import Tensor, nn
 from torch.func import functional_call, vmap
 
-from unlocked._utils.torch_internals import list_hooks
+from unlocked._utils.torch_internals import list_hooks, log_softmax_backward
 
 
 def stacked_gradient(model: nn.Module) -> Callable[[Tensor, Tensor, Tensor, Tensor], Tensor]:
@@ -99,7 +99,7 @@ def cross_entropy(logits: Tensor, labels: Tensor) -> tuple[Tensor, Tensor]:
     """Return the gradient of the mean cross-entropy in the logits (..., B, classes), and the loss itself (...)."""
     log_probs = F.log_softmax(logits, -1)
     loss_gradient = torch.zeros_like(log_probs).scatter_(-1, labels[..., None], -1 / labels.shape[-1])
-    slope = torch.ops.aten._log_softmax_backward_data(loss_gradient, log_probs, log_probs.ndim - 1, log_probs.dtype)
+    slope = log_softmax_backward(loss_gradient, log_probs, log_probs.ndim - 1, log_probs.dtype)
     if labels.ndim == 1:
         return slope, F.nll_loss(log_probs, labels)
     sample_losses = F.nll_loss(log_probs.flatten(0, -2), labels.flatten(), reduction="none")

@@ -15,7 +15,7 @@ from torch.nn.functional import cross_entropy
 
 from unlocked import optim, seeding
 from unlocked._utils.precision import backward_context
-from unlocked._utils.torch_internals import BatchNorm, foreach_copy_, get_slots
+from unlocked._utils.torch_internals import BatchNorm, foreach_copy_, foreach_mul, get_slots
 from unlocked.gossip.stacked import stacked_gradient, to_chain
 from unlocked.vision import evaluate
 from unlocked.vision.data import Dataset
@@ -73,7 +73,7 @@ class _Alignment:
             if tensor is not None and tensor.storage_offset() * tensor.element_size() % ALIGNMENT
         ]
         if self.replaced:
-            copies = torch._foreach_mul([tensor for *_, tensor in self.replaced], 1.0)  # faster than a clone of each
+            copies = foreach_mul([tensor for *_, tensor in self.replaced], 1.0)  # faster than a clone of each
             for (slots, name, _), aligned in zip(self.replaced, copies, strict=True):
                 slots[name] = aligned
 

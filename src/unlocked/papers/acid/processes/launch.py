@@ -19,6 +19,7 @@ from multiprocessing.process import BaseProcess
 import torch.distributed as dist
 
 from unlocked import plugins
+from unlocked._utils.torch_internals import COMPILER_MODULE
 from unlocked.errors import MachineError, format_one_line
 from unlocked.gossip.distributed import wire
 from unlocked.gossip.distributed.wire import CONNECTION_ERRORS, KEY, START_SECONDS, Channel
@@ -54,7 +55,7 @@ def start_workers(
     if _reception is not None and (missing := {*workers} - {0, *channels}):
         raise MachineError(f"ranks {', '.join(map(str, sorted(missing)))} did not come within {START_SECONDS:g} s")
     context = multiprocessing.get_context("forkserver")
-    slow_imports = ["scipy.linalg", "torch._dynamo"] if run.method == "allreduce" else ["scipy.linalg"]
+    slow_imports = ["scipy.linalg", COMPILER_MODULE] if run.method == "allreduce" else ["scipy.linalg"]
     context.set_forkserver_preload([__name__, *slow_imports])
     os.environ.setdefault("OMP_WAIT_POLICY", "PASSIVE")  # idle threads must not spin, because workers share cores
     processes: dict[int, BaseProcess] = {}
