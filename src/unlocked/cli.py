@@ -59,7 +59,6 @@ lazy from unlocked.training.evaluation import find_and_evaluate, format_evaluati
 lazy from unlocked.vision import data as data_sets
 lazy from unlocked.workflow import commands_docs, fork_server, settings_docs
 lazy from unlocked.workflow import doctor as examination
-lazy from unlocked.workflow.benchmarks import build_command
 lazy from unlocked.workflow.reproduce import run_snakemake
 
 Action = Callable[[argparse.Namespace], int | None]  # a command; returns an exit code, or None for 0
@@ -319,7 +318,9 @@ def bench(arguments: argparse.Namespace) -> int:
     """Measure the speed of this code relative to a baseline: gossip, processes or forward_gradient."""
     if arguments.width != 1 and arguments.name != "forward_gradient":
         raise SettingError("--width", arguments.width, "is for the benchmark forward_gradient: leave it out")
-    words = build_command(arguments.name, arguments.turns, arguments.width)
+    name = choose("bench", arguments.name, ("gossip", "processes", "forward_gradient"))
+    options = ["--turns", str(arguments.turns), "--width", str(arguments.width)]
+    words = [sys.executable, str(paths.ROOT / "benchmarks" / "ratios.py"), name, *options]
     return subprocess.call([*words, "--json"] if arguments.json else words)
 
 
@@ -446,7 +447,8 @@ def run_command(action: Callable[[argparse.Namespace], int | None], parsed: argp
         return 1
     except Exception as error:
         code, line = format_error(error, parsed)
-        line = ": ".join([*getattr(error, "__notes__", ()), line])
+        if not isinstance(error, ImportError):  # Python's notes on lazy imports would hide what to install
+            line = ": ".join([*getattr(error, "__notes__", ()), line])
         print(f"unlocked: {line}", file=sys.stderr)
         tell_workflow(error=line)
         return code

@@ -8,7 +8,8 @@ order and the same events (common random numbers).
 import zlib
 
 import numpy as np
-lazy import torch
+
+lazy from unlocked._utils.torch_internals import set_deterministic_algorithms
 
 
 def sequence(seed: int, *names: str | int) -> np.random.SeedSequence:
@@ -31,4 +32,4 @@ def integer(seed: int, *names: str | int) -> int:
 def deterministic_kernels() -> None:
     """Make torch's results bit-identical between runs, in this process. Torch warns where it cannot."""
     # `use_deterministic_algorithms` takes a second: it imports the compiler.
-    torch._C._set_deterministic_algorithms(True, warn_only=True)
+    set_deterministic_algorithms(True, warn_only=True)

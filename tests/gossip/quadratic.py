@@ -8,7 +8,6 @@ from unlocked import seeding
 from unlocked.gossip import schedule, topology
 from unlocked.gossip.momentum import Constants
 from unlocked.gossip.simulator import Engine, consensus
-from unlocked.gossip.stationary import CURVATURES
 from unlocked.gossip.workers import GradientSource
 from unlocked.optim import Sgd
 from unlocked.papers.base import spans
@@ -31,7 +30,7 @@ class Quadratic(GradientSource):
         self.seed = seed
         self.noise = noise
         self.dimension = dimension
-        self.a = torch.linspace(*CURVATURES, dimension, dtype=torch.float64)
+        self.a = torch.linspace(0.1, 1.0, dimension, dtype=torch.float64)
         self.b = torch.zeros(workers, dimension, dtype=torch.float64)
         if heterogeneous:
             drawn = seeding.generator(seed, "optima").standard_normal((workers, dimension))

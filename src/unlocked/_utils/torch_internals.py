@@ -28,6 +28,7 @@ enable_python_dispatcher = _python_dispatcher.enable_python_dispatcher
 reparametrized = _reparametrize_module  # `functional_call` as a context
 set_grad_enabled = torch._C._set_grad_enabled  # what a `TorchFunctionMode` sees of `no_grad` and its like
 set_forward_grad_enabled = torch._C._set_fwd_grad_enabled
+set_deterministic_algorithms = torch._C._set_deterministic_algorithms  # the public one imports the compiler
 log_softmax_backward = torch.ops.aten._log_softmax_backward_data  # gives the bits of autograd
 COMPILER_MODULE = "torch._dynamo"  # slow to import, which optimisers and DistributedDataParallel do at first use
 

@@ -30,7 +30,6 @@ from unlocked.errors import SettingError
 from unlocked.gossip import topology
 from unlocked.gossip.momentum import Constants
 
-CURVATURES = (0.1, 1.0)  # smallest and largest of `quadratic.Quadratic`; the others are evenly spaced between them
 Array = np.ndarray
 
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import torch
 from torch import Tensor
-from torch.utils._pytree import tree_map_only
 
+from unlocked._utils.torch_internals import tree_map_only
 from unlocked.vision.data import images
 from unlocked.vision.data.splits import Dataset, Split
 

@@ -19,9 +19,9 @@ from typing import Any
 import numpy as np
 import torch
 from torch import Tensor, nn
-from torch.utils._pytree import tree_map_only
 
 from unlocked._utils.generators import GlobalGenerators
+from unlocked._utils.torch_internals import tree_map_only
 from unlocked.papers.run import Run
 from unlocked.plugin_code import READ_IN_TRAINING, list_files, watching
 

@@ -7,9 +7,9 @@ import numpy as np
 import torch
 import torch.nn.functional as F
 from torch import nn
-from torch.nn.modules.batchnorm import _BatchNorm
 
 from unlocked import seeding
+from unlocked._utils.torch_internals import BatchNorm
 from unlocked.vision.data.splits import Indices, Split, StreamedSplit
 
 
@@ -37,7 +37,7 @@ def accuracy_and_loss(
 
 def has_batch_norm(model: nn.Module) -> bool:
     """Return whether the model has BatchNorm layers with running statistics."""
-    return any(isinstance(module, _BatchNorm) and module.running_mean is not None for module in model.modules())
+    return any(isinstance(module, BatchNorm) and module.running_mean is not None for module in model.modules())
 
 
 def recalibrate_(model: nn.Module, split: Split | StreamedSplit, *, batches: int, batch_size: int, seed: int) -> None:
@@ -52,7 +52,7 @@ def recalibrate_(model: nn.Module, split: Split | StreamedSplit, *, batches: int
     order = np.resize(seeding.generator(seed, "recalibrate").permutation(len(split)), (batches, batch_size))
     with _keeping_modes(model):
         model.train()
-        layers = [layer for layer in model.modules() if isinstance(layer, _BatchNorm) and layer.training]
+        layers = [layer for layer in model.modules() if isinstance(layer, BatchNorm) and layer.training]
         momenta = [layer.momentum for layer in layers]
         model.eval()
         for layer in layers:

@@ -9,13 +9,12 @@ from typing import Any
 import networkx as nx
 import numpy as np
 from torch import Tensor
-from torch.utils._pytree import tree_map_only
 
 from unlocked import optim, registry
+from unlocked._utils.torch_internals import tree_map_only
 from unlocked.gossip import rules, schedule, topology
 from unlocked.gossip.clock import message_time
 from unlocked.gossip.momentum import Constants
-from unlocked.gossip.options import parse_options
 from unlocked.gossip.simulator import Engine
 from unlocked.gossip.workers import GradientSource
 from unlocked.papers.acid import common
@@ -59,7 +58,7 @@ class _RuleEngine(Engine):
         super().__init__(*arguments, **options)
         self._name = run.method
         graph = topology.build(run.graph, run.workers, run.seed)
-        rule: Any = functools.partial(rules.RULES[run.method], **parse_options(run.method, run.options))
+        rule: Any = functools.partial(rules.RULES[run.method], **rules.parse_options(run.method, run.options))
         size = 0
         if run.clock.bandwidth:  # a worker that is thrown away tells the size of the first messages
             trial = rule(self.x[0].clone(), graph.copy(), run.rate, 0)

@@ -11,7 +11,6 @@ from unlocked import registry
 from unlocked.gossip import rules, topology
 from unlocked.gossip.clock import Clock, Slowdown, message_time
 from unlocked.gossip.momentum import DYNAMICS
-from unlocked.gossip.options import parse_options
 from unlocked.gossip.schedule import PAIRINGS, is_slow
 from unlocked.papers.acid import cost
 from unlocked.papers.base import total_gradients
@@ -57,6 +56,7 @@ class PartitionedData(Data):
     concentration: float = setting(0.3, "for dirichlet: the smaller, the more workers' data differ", above=0, most=1e6)
 
     def check(self) -> None:
+        super().check()
         self.refuse_idle("concentration", self.partition == "dirichlet", "partition = dirichlet")
 
 
@@ -324,7 +324,7 @@ class RuleRun(Baseline):
 
     def check(self) -> None:
         super().check()
-        parse_options(self.method, self.options)
+        rules.parse_options(self.method, self.options)
 
 
 @dataclass(frozen=True)
