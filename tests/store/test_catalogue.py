@@ -73,7 +73,7 @@ def test_a_packed_run_is_shown_for_a_stale_record_until_that_is_trained_again(so
 
 def test_the_table_is_not_read_for_a_packed_run(sources, name):
     shutil.rmtree(sources.results)
-    sources.catalogue.table.write_text("what a spreadsheet\nhas made of it")
+    sources.catalogue.table.write_text(sources.catalogue.table.read_text().replace(",0.5,", ",no number,"))
     assert replace(sources).rows[name]["test_accuracy"] == 0.5
 
 
@@ -100,7 +100,8 @@ def test_a_damaged_pack_is_named(sources):
         replace(sources)
 
 
-def test_a_row_without_a_pack_fills_tables_and_is_trained_again_for_curves(sources, plan, name):
+@pytest.mark.parametrize("is_beside_a_pack", [False, True])
+def test_a_row_without_a_pack_fills_tables_and_is_trained_again_for_curves(sources, plan, name, is_beside_a_pack):
     shutil.rmtree(sources.results)
     sources.catalogue.packs[0].unlink()
     other = plan.item(TABLE).runs[0]
@@ -110,6 +111,8 @@ def test_a_row_without_a_pack_fills_tables_and_is_trained_again_for_curves(sourc
         runs_table.write(replace(sources), sources.catalogue.table)  # the table now has a pack, without that run
     (kept,) = sources.catalogue.table.parent.glob("runs-*")
     assert kept.read_bytes() == stored
+    if is_beside_a_pack:  # as earlier releases left such rows
+        kept.replace(sources.catalogue.table)
     sources = replace(sources)
     assert [row["ours"] for row in cells.list_cells(sources, TABLE) if row["runs"]] == [50, 50]
     assert [*sources.mirrored] == [other]

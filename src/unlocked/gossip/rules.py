@@ -6,13 +6,13 @@ here as rules, to be read and subclassed; their runs use `Engine`, which does th
 
 from __future__ import annotations  # else reading the options of a rule would import torch
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any
 
 import networkx as nx
 lazy from torch import Tensor
 
-from unlocked import options, registry
+from unlocked import registry
 from unlocked.gossip import topology
 from unlocked.gossip.momentum import Constants, average_, descend_, mix_
 
@@ -37,11 +37,6 @@ def register(name: str, *, label: str = "", colour: str = "") -> Callable[[type[
         return rule
 
     return add
-
-
-def parse_options(rule: str, texts: Iterable[str]) -> dict[str, Any]:
-    """Return the keyword arguments of a rule that texts like `beta=0.5` stand for."""
-    return options.check_options(options.parse_options(texts), options.read_defaults(RULES[rule], 4), rule)
 
 
 @register("baseline")

@@ -39,12 +39,6 @@ def find_folder(results: Path, run_id: str) -> Path | None:
     return next((folder for folder in list_folders(results) if folder.name == run_id), None)
 
 
-def list_unpacked_tables(table: Path) -> list[Path]:
-    """Return the only tables that are read for their runs: one without a pack, and what `keep_unpacked_rows` kept."""
-    kept = sorted(table.parent.glob(f"{table.stem}-unpacked-*.csv"))
-    return kept if shipped_files.list_packs(table) else [*kept, table]
-
-
 def keep_unpacked_rows(table: Path, packed: Container[str]) -> None:
     """Copy a table that is to be written anew, if it has runs that are in no pack. Earlier releases wrote such."""
     if any(migrations.summarise_unpacked_rows(table, packed)):
@@ -101,7 +95,7 @@ class Catalogue:
         rows = {
             summary["run_id"]: (path, summary)
             for table in tables
-            for path in list_unpacked_tables(table)
+            for path in (*sorted(table.parent.glob(f"{table.stem}-unpacked-*.csv")), table)
             for summary in migrations.summarise_unpacked_rows(path, in_packs)
         }
         recorded, begun = (

@@ -58,7 +58,7 @@ class _RuleEngine(Engine):
         super().__init__(*arguments, **options)
         self._name = run.method
         graph = topology.build(run.graph, run.workers, run.seed)
-        rule: Any = functools.partial(rules.RULES[run.method], **rules.parse_options(run.method, run.options))
+        rule: Any = functools.partial(rules.RULES[run.method], **run.read_arguments())
         size = 0
         if run.clock.bandwidth:  # a worker that is thrown away tells the size of the first messages
             trial = rule(self.x[0].clone(), graph.copy(), run.rate, 0)

@@ -12,6 +12,7 @@ from unlocked.gossip import rules, topology
 from unlocked.gossip.clock import Clock, Slowdown, message_time
 from unlocked.gossip.momentum import DYNAMICS
 from unlocked.gossip.schedule import PAIRINGS, is_slow
+from unlocked.options import check_options, parse_options, read_defaults
 from unlocked.papers.acid import cost
 from unlocked.papers.base import total_gradients
 from unlocked.papers.run import (
@@ -322,9 +323,13 @@ class RuleRun(Baseline):
         """Whether the link decides how long the rule's messages take, or how many it can send."""
         return bool(self.clock.bandwidth) or self.may_have_slow_link
 
+    def read_arguments(self) -> dict[str, Any]:
+        """Return the `options` as keyword arguments of the rule, which follow its four positional ones."""
+        return check_options(parse_options(self.options), read_defaults(rules.RULES[self.method], 4), self.method)
+
     def check(self) -> None:
         super().check()
-        rules.parse_options(self.method, self.options)
+        self.read_arguments()
 
 
 @dataclass(frozen=True)
