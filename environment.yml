@@ -47,9 +47,9 @@ dependencies:
       - h11==0.16.0
       - "hf-xet==1.9.0 ; platform_machine == 'AMD64' or platform_machine == 'ARM64' or platform_machine == 'aarch64' or platform_machine == 'amd64' or platform_machine == 'arm64' or platform_machine == 'x86_64'"
       - httpcore==1.0.9
-      - "httpcore2==2.19.1 ; sys_platform != 'emscripten'"
+      - "httpcore2==2.18.5 ; sys_platform != 'emscripten'"
       - httpx==0.29.0
-      - httpx2==2.19.1
+      - httpx2==2.18.5
       - "httpx2-jsfetch==1.0 ; sys_platform == 'emscripten'"
       - huggingface-hub==2.10.0
       - humanfriendly==10.1

@@ -50,8 +50,10 @@ MODULES = {module_of(path): path for path in FILES}
 
 
 def list_imports(module):
-    """Yield what a module imports, also inside functions."""
-    for node in ast.walk(ast.parse(MODULES[module].read_bytes())):
+    """Yield what a module imports when it runs, also inside functions."""
+    statements = ast.parse(MODULES[module].read_bytes()).body
+    executed = [one for one in statements if not (isinstance(one, ast.If) and ast.unparse(one.test) == "TYPE_CHECKING")]
+    for node in ast.walk(ast.Module(executed)):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):

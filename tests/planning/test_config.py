@@ -204,7 +204,7 @@ def others(spec: Spec) -> Iterator[Any]:
     if spec.kind is bool:
         yield from (True, False)
     elif spec.kind is str:
-        yield "other"
+        yield from ("other", "digits")
     elif spec.kind in (int, float):
         yield from ([0.25] if spec.many else 8, 16, 0.5, 20_000)
 

@@ -300,7 +300,7 @@ def test_epochs_and_costs_count_the_images_that_are_there(tmp_path: Path, tiny_r
     assert run.estimate().seconds < whole.estimate().seconds / 100
     assert run.settings() == whole.settings()
     few = tiny_run(settings | {"runtime.data_root": str(tmp_path), "optim.batch_size": 64}).with_local_data()
-    refused(few.check, parts=("optim.batch_size = 64", "40 images"))
+    refused(few.check_data, parts=("optim.batch_size = 64", "40 images"))
 
 
 @pytest.fixture

@@ -128,7 +128,7 @@ def test_it_is_a_module_of_another_workflow(rules: str, prefix: str, built: Path
 
 
 def test_editing_a_figure_redraws_and_trains_nothing(built: Path, snakemake: Snakemake) -> None:
-    with edited(built / "src/unlocked/items/style.py", "import itertools", "# edited\nimport itertools"):
+    with edited(built / "src/unlocked/items/style.py", "import numpy", "# edited\nimport numpy"):
         assert waiting(snakemake(*TARGETS, "-n")) == {*TARGETS}
 
 

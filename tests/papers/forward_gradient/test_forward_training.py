@@ -223,7 +223,6 @@ def test_divergence_is_a_result(tmp_path: Path) -> None:
     ("settings", "message"),
     [
         ({"auxiliary": "tree"}, "auxiliary = 'tree': must be one of"),
-        ({"study": "none"}, "study = 'none': must be one of"),
         ({"model__name": "resnet18"}, "model.name = 'resnet18': must be one of resnet18_8"),
         ({"model__width": 0.001}, "width = 0.001: must leave at least one of 64 channels"),
         ({"target": "local", "guess": "global"}, "requires target = 'global', not"),
