@@ -52,6 +52,13 @@ def test_a_shipped_scale_is_drawn_without_training(scale, monkeypatch):
     assert choose_work(setup).runs.keys() == edited | choice.runs.keys()
 
 
+def test_verdicts_describe_only_the_runs_that_they_compare(tmp_path):
+    sources = Sources(read_plan("photographs"), tmp_path / "results", FIGURES)
+    item = sources.plan.item("claims_verdicts")
+    compared = {name for claim in sources.plan.claims.values() for cell in claim.cells for name in cell.possible}
+    assert {*builds.gather_context(item, sources).frames.runs.index} == compared.intersection(item.runs)
+
+
 def test_shipped_histories_give_the_shipped_numbers(tmp_path):
     sources = Sources(read_plan("photographs"), tmp_path / "results", FIGURES)
     for item in (item for item in sources.plan.default_items.values() if item.runs):
