@@ -12,7 +12,6 @@ local-cores: 2 # cores for jobs on this machine
 # up to 20 runs that take less than a tenth of `job_minutes` share a Slurm job, in which they run one after the other
 group-components:
   - short_runs=20
-  - short_runs_without_gpu=20
 
 default-resources:
   # slurm_partition: gpu

@@ -186,7 +186,7 @@ def get_group(wildcards):
     is_short = run.processes == 1 and run.estimate().seconds < 60 * PLAN.scale.texts.job_minutes / 10
     if not (is_short and is_on_cluster()) or has_set_resource("train", "runtime"):
         return None
-    return "short_runs" if run.device == run.runtime.device else "short_runs_without_gpu"
+    return "short_runs"
 
 
 def list_forced():
