@@ -96,7 +96,7 @@ def write(name: str, text: str, measure: Callable[[argparse.Namespace], dict[str
     where = {"commit": made["commit"], **made["hardware"], **made["versions"], "load": load}
     told = "{processor}, {cores} cores, python {python}, torch {torch}; load of the machine before: {load}"
     shown = {key: pd.DataFrame(rows).round(3).fillna("").to_markdown(index=False) for key, rows in tables.items()}
-    page = text.format(environment=told.format(**where), **vars(arguments), **shown)
+    page = text.format(environment=told.format(**where), **vars(arguments) | shown)
     arguments.results.mkdir(parents=True, exist_ok=True)
     (arguments.results / f"{name}.json").write_text(json.dumps({"environment": where, **tables}, indent=1) + "\n")
     (arguments.results / f"{name}.md").write_text(page)
