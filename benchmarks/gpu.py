@@ -98,10 +98,11 @@ def build_training(run: Run, data: Dataset, compile: bool) -> Any:
 
 def step_through(training: Any) -> Steps:
     """Train without evaluations."""
-    done = 0
+    steps = done = 0
     for span in range(training.spans):
         for _ in training.advance(span, 0):
-            before, done = done, getattr(training, "gradients", done + 1)
+            steps += 1
+            before, done = done, training.count_gradients(steps)
             yield done - before
 
 

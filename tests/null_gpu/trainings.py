@@ -106,7 +106,7 @@ def take_steps(run):
     waits = null_gpu.read_counts().waits - before.waits
     training.measure(1)
     return {
-        "step": str(getattr(training, "fast_path", None) or "plain"),
+        "step": str(training.fast_path or "plain"),
         "waits": waits,
         "reserved_mb": torch.cuda.max_memory_reserved(run.device) / 2**20,
         "estimated_mb": run.estimate().memory_mb - PROCESS_MB,
