@@ -50,10 +50,8 @@ MODULES = {module_of(path): path for path in FILES}
 
 
 def list_imports(module):
-    """Yield what a module imports when it runs, also inside functions."""
-    statements = ast.parse(MODULES[module].read_bytes()).body
-    executed = [one for one in statements if not (isinstance(one, ast.If) and ast.unparse(one.test) == "TYPE_CHECKING")]
-    for node in ast.walk(ast.Module(executed)):
+    """Yield what a module imports, also inside functions."""
+    for node in ast.walk(ast.parse(MODULES[module].read_bytes())):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -81,14 +79,17 @@ def test_imports_go_down(module: str) -> None:
 def test_there_are_no_circles() -> None:
     """No module imports itself through others.
 
-    Packages are left out, because they import their modules to re-export them.
+    Packages are left out, because they import their modules to re-export them. The estimates of costs import their
+    runs' classes only for the type checker.
     """
     packages = {module for module, path in MODULES.items() if path.name == "__init__.py"}
+    papers = ("acid", "forward_gradient")
+    for_types = {f"unlocked.papers.{paper}.cost": {f"unlocked.papers.{paper}.settings"} for paper in papers}
     done: set[str] = set()
 
     def walk(module: str, above: tuple[str, ...]) -> None:
         assert module not in above, " -> ".join([*above[above.index(module) :], module])
-        for other in sorted(IMPORTED[module] - packages if module not in done else ()):
+        for other in sorted(IMPORTED[module] - packages - for_types.get(module, set()) if module not in done else ()):
             walk(other, (*above, module))
         done.add(module)
 

@@ -116,6 +116,13 @@ REFUSED: list[tuple[dict[str, Any], list[str]]] = [
 ]
 
 
+def test_an_unknown_paper_is_refused(tmp_path):
+    (path := tmp_path / "run.yaml").write_text("paper: third")
+    with pytest.raises(SettingError) as caught:
+        config.run_from_file(path)
+    one_line(caught, "paper = 'third'", "acid")
+
+
 @pytest.mark.parametrize(("settings", "words"), REFUSED, ids=lambda value: "-".join(map(str, value)))
 def test_what_cannot_work_is_refused(settings: dict[str, Any], words: list[str]) -> None:
     """Impossible settings give a one-line error with the setting, its value and, where it helps, what is allowed."""
