@@ -179,17 +179,6 @@ ring_of_64:
     - { data.name: cifar10, method: allreduce, workers: 64 }
     - { <<: *ring_of_64, data.name: cifar10 }
     - { <<: *ring_of_64, data.name: cifar10, method: acid, rate: 1 }
-narrow_ring:
-  kind: figure
-  over_time: true
-  title: the large ring with a narrow net and a lower learning rate
-  paper_setting: *cifar10
-  caption: >
-    Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
-    in the legend.
-  build: unlocked.papers.acid.items.figures.large_ring
-  panels: { over_epochs: [train_loss, test_accuracy] }
-  experiments: &ring_methods [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
 small_images:
   kind: figure
   over_time: true
@@ -201,17 +190,7 @@ small_images:
     This setup was chosen after a first look at its results with one seed.
   build: unlocked.papers.acid.items.figures.large_ring
   panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
-  experiments: *ring_methods
-stored_gradients:
-  kind: figure
-  over_time: true
-  title: the large ring with gradients taken where the released code takes them
-  caption: >
-    Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
-    in the legend. Lines show the mean over seeds, bands the range. A gradient of A²CiD² sees its worker's averagings,
-    but not the mixing of its own step. The baseline does not mix.
-  build: unlocked.papers.acid.items.figures.large_ring
-  panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
+  experiments: [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
 engines:
   kind: table
   title: the same training in simulation and with real processes

@@ -93,14 +93,6 @@ def test_the_scale_model_keeps_the_papers_recipe_and_gradients_per_worker():
     assert "ours is CIFAR-10 (6250 training images), ResNet-18 at width 1/8, 300 epochs;" in ours.caption(item)
 
 
-def test_stored_gradients_change_one_setting_of_the_scale_model_and_share_its_baselines():
-    plan = read_plan("photographs")
-    before, after = (set(plan.item(name).runs) for name in ("acid_figure_1", "acid_stored_gradients"))
-    replaced, added = ([plan.runs[name].identity() for name in sorted(own)] for own in (before - after, after - before))
-    assert [run["method"] for run in added] == ["acid"] * 3
-    assert added == [run | {"gradient_read": "stored"} for run in replaced]
-
-
 def runs_of_table_4(plan):
     return [plan.runs[name] for name in plan.item("acid_table_4").runs]
 

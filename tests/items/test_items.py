@@ -42,7 +42,7 @@ SMALL = {
 }
 OVERRIDES = [f"{paper}.training.{key}={value}" for paper in SMALL for key, value in SMALL[paper].items()]
 ITEMS = {name: item for name, item in Plan("quick").items.items() if item.paper != CLAIMS}
-TWO_SEEDS = "acid_figure_1|acid_stored_gradients|acid_table_4|acid_engines|forward_gradient_auxiliary_width"
+TWO_SEEDS = "acid_figure_1|acid_ring_of_64|acid_table_4|acid_engines|forward_gradient_auxiliary_width"
 TABLES = [name for name, item in ITEMS.items() if item.config.kind == "table"]
 FIGURES = [name for name in ITEMS if name not in TABLES]
 GRAPH_ROWS = {
@@ -218,7 +218,7 @@ def test_a_missing_record_is_one_line(small: Plan, tmp_path: Path) -> None:
 
 def test_numbers_of_the_curves(built: dict[str, Files], of: Of) -> None:
     """Every curve is the mean of its runs with their range, at every evaluation after the start."""
-    name = "acid_stored_gradients"
+    name = "acid_ring_of_64"
     curves = numbers_of(built[name]).groupby(["metric", "method", "rate"])
     assert len(curves) == 6
     for (metric, method, rate), rows in curves:
@@ -267,12 +267,12 @@ def test_the_ring_has_our_accuracies_and_the_published_ones(of):
     assert f"Table 4: {quoted}." in context.caption
 
 
-def test_the_narrow_ring_is_drawn_from_all_reduce_alone(of):
-    context = of("acid_narrow_ring")
+def test_the_ring_is_drawn_from_all_reduce_alone(of):
+    context = of("acid_ring_of_64")
     alone = context.frames.select(method="allreduce")
     figure = made(dataclasses.replace(context, frames=Frames(alone.runs.drop(columns="rate"), alone.history)))
     (entry,) = figure.canvas.legends[0].texts
-    assert entry.get_text() == f"{name_method('allreduce')}: {100 * alone.column('test_accuracy').item():.1f} %"
+    assert entry.get_text() == f"{name_method('allreduce')}: {100 * alone.column('test_accuracy').mean():.1f} %"
 
 
 def test_runs_that_the_paper_does_not_have_are_shown(built: dict[str, Files], of: Of) -> None:
@@ -436,7 +436,7 @@ def test_diverged_runs_are_shown(of: Of, name: str, row: str, column: str, setti
     assert f"{len(runs)} runs (2 diverged)" in (tmp_path / "table.md").read_text()
 
 
-@pytest.mark.parametrize("name", ["figure_1", "figure_3", "figure_4", "figure_5", "narrow_ring"])
+@pytest.mark.parametrize("name", ["figure_1", "figure_3", "figure_4", "figure_5", "ring_of_64"])
 def test_figures_survive_runs_without_a_curve(of: Of, name: str) -> None:
     """If all runs of a method diverged before the first evaluation, the figure is drawn without that curve."""
     context = of(f"acid_{name}")

@@ -101,7 +101,7 @@ def test_a_search_for_a_published_accuracy_finds_its_row():
     remarks = [remark for sheet in read_sheets("paper") for remark in sheet["remark"]]
     for row, remark in zip(plan.scale.rows, remarks, strict=True):
         printed = {cell.value for cell in plan._find_cells(row) if cell.value and cell.metric == "accuracy"}
-        assert {*remark.split()} - {"published:", "and"} == printed
+        assert {word for word in remark.split() if word[0].isdigit()} == printed
 
 
 @pytest.mark.parametrize(

@@ -218,4 +218,4 @@ def test_the_target_ends_with_the_verdict(cells, code, tmp_path):
 def test_an_empty_folder_draws_the_shipped_runs_of_the_papers_size(tmp_path):
     done = finish(snakemake("gallery", settings=("scale=paper", "reuse=shipped")), tmp_path)
     assert done.returncode == 0, done.stderr
-    assert {"figure_3", "narrow_ring"} <= {path.stem for path in tmp_path.glob("paper_figures/paper/*/*.png")}
+    assert {"figure_3", "ring_of_64"} <= {path.stem for path in tmp_path.glob("paper_figures/paper/*/*.png")}

@@ -63,7 +63,7 @@ def test_one_mean_everywhere(sources, page, name, row, column):
 
 def read_verdicts(markdown):
     """Return sentence, verdict and size by claim, from the tables in a text."""
-    rows = re.findall(r"^\|\*\*(\w+)\*\* (.*)\|\**(.*?)\**\|(.*)\|.*\|$", markdown, re.MULTILINE)
+    rows = re.findall(r"^\|\*\*([A-Z]\d+)\*\* (.*)\|\**(.*?)\**\|(.*)\|.*\|$", markdown, re.MULTILINE)
     return {name: tuple(rest) for name, *rest in rows}
 
 
@@ -81,6 +81,17 @@ def test_one_verdict_everywhere(sources, page, monkeypatch):
     assert read_verdicts("\n".join(openings)) == expected
     rows = re.findall(r"<h3><b>(\w+)</b> (.*)</h3> <span[^>]*>(.*)</span> <small>([^;<]*)", page)
     assert {name: tuple(rest) for name, *rest in rows} == expected
+
+
+def test_one_table_of_setups_everywhere(sources, page, monkeypatch):
+    rows = re.findall(r"^\|\*\*\d+\*\* (.*)\|$", read_page("results.md"), re.MULTILINE)
+    assert len(rows) > 1
+    monkeypatch.setattr(reports, "make_section", lambda *_: [])
+    texts = (getattr(block, "text", "") for block in reports.define_reports(sources)["acid"].blocks)
+    in_report = "".join(map(str, texts)).replace("\N{NO-BREAK SPACE}", " ")
+    assert all(row in in_report for row in rows)
+    table = page.partition('id="ring-setups"')[2].partition("</table>")[0]
+    assert "|".join(re.findall(r"(?:</b> |<td[^>]*>)([^<]*)", table)) == "|".join(rows)
 
 
 def test_a_changed_verdict_is_found(sources, monkeypatch):

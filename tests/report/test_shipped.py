@@ -84,11 +84,11 @@ def test_an_item_in_partial_is_shown_until_the_user_builds_it(tmp_path):
 
 def test_a_gallery_links_to_our_figure_of_the_papers_scale_if_it_lacks_its_own(tmp_path):
     made = fake_sources(tmp_path)
-    assert "(not run)|`acid_narrow_ring`" in gallery.render_gallery(made, "..")
-    picture = made.figures / "partial" / "paper" / "acid" / "narrow_ring.png"
+    assert "(not run)|`acid_small_images`" in gallery.render_gallery(made, "..")
+    picture = made.figures / "partial" / "paper" / "acid" / "small_images.png"
     picture.parent.mkdir(parents=True)
     picture.touch()
-    assert "(../partial/paper/acid/narrow_ring.png) (at `scale=paper`)" in gallery.render_gallery(made, "..")
+    assert "(../partial/paper/acid/small_images.png) (at `scale=paper`)" in gallery.render_gallery(made, "..")
 
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:

@@ -280,16 +280,15 @@ def test_figures_are_drawn_from_any_one_curve(plan, results):
             assert f"{len(item.curves) - 1} of the paper's experiments" in context.caption
 
 
-def test_the_narrow_ring_is_drawn_from_the_shipped_runs_and_hours_train_the_others(results):
+def test_the_small_ring_is_drawn_from_the_shipped_runs_and_hours_train_the_others(results):
     plan = read_plan("paper")
-    files = {path.suffix: path for path in build.build(plan.item("acid_narrow_ring"), plan, results, results)}
-    shipped = FIGURES / "partial" / "paper" / "acid" / "narrow_ring.csv"
+    files = {path.suffix: path for path in build.build(plan.item("acid_small_images"), plan, results, results)}
+    shipped = FIGURES / "partial" / "paper" / "acid" / "small_images.csv"
     assert files[".csv"].read_bytes() == shipped.read_bytes()
     caption = json.loads(files[".json"].read_text())["caption"]
     assert caption == json.loads(shipped.with_suffix(".json").read_text())["caption"]
-    assert "Not run at this scale: 2 " in caption
-    chosen = map(plan.possible_runs.get, choose(plan, results, hours=1e3, targets=["acid_narrow_ring"]).runs)
-    assert {(run.get("method"), run.get("rate")) for run in chosen} == {("allreduce", None), ("baseline", 2)}
+    chosen = map(plan.possible_runs.get, choose(plan, results, hours=1e3, targets=["acid_small_images"]).runs)
+    assert {(run.get("method"), run.seed) for run in chosen} == {("allreduce", 1), ("allreduce", 2)}
 
 
 def test_tables_are_drawn_without_any_run_of_ones_own(results):

@@ -24,6 +24,7 @@ class Item:
     left_out: int = 0  # how many of its `experiments` the scale does not run
     curves: tuple[TableCell, ...] = ()  # these experiments, as cells without a published value
     optional: tuple[str, ...] = ()  # runs beside those of its experiments that it shows if they are there
+    unread: frozenset[str] = frozenset()  # those of them that it only has so that they are trained
     on_request: bool = False  # whether it is built only if it is named as a target
 
     @property
@@ -56,6 +57,11 @@ class Item:
         curves = tuple(replace(curve, runs=keep(curve.possible)) for curve in self.curves)
         left_out = sum(not curve.runs for curve in curves)
         return replace(self, runs=keep(self.possible_runs), cells=cells, curves=curves, left_out=left_out)
+
+    def drop_unread(self) -> Item:
+        """Return a copy of the item with only the runs that it reads."""
+        runs, optional = (tuple(one for one in names if one not in self.unread) for names in (self.runs, self.optional))
+        return replace(self, runs=runs, optional=optional)
 
     @property
     def name(self) -> str:

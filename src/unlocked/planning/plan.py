@@ -256,10 +256,10 @@ class Plan:
         self.claims = self.claims or {key: self._plan_claim(key, entry) for key, entry in entries.items()}
         cells = [cell for claim in self.claims.values() for cell in claim.cells]
         default, others = self._list_runs(row for paper in PAPERS for row, _ in self._rows[paper])
-        possible = dict.fromkeys([*(name for cell in cells for name in cell.possible), *others])
-        return replace(item, optional=tuple(possible)).showing(
-            {*default, *(name for cell in cells for name in cell.runs)}
-        )
+        compared = dict.fromkeys(name for cell in cells for name in cell.possible)
+        unread = tuple(name for name in others if name not in compared)
+        item = replace(item, optional=(*compared, *unread), unread=frozenset(unread))
+        return item.showing({*default, *(name for cell in cells for name in cell.runs)})
 
     def _plan_claim(self, key: str, entry: Mapping[str, Any]) -> Claim:
         with prefixing_errors(f"configs/claims.yaml: {key}"):
@@ -350,7 +350,8 @@ class Plan:
         """Return the names of the items that read a run, or that of the study."""
         if self.study:
             return [f"study_{self.study.path.stem}"]
-        return [name for name, item in self.items.items() if self._shown_for.get(run, run) in item.runs]
+        shown = self._shown_for.get(run, run)
+        return [name for name, item in self.items.items() if shown in item.runs and shown not in item.unread]
 
     @property
     def only_shipped(self) -> bool:

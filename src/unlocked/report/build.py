@@ -16,7 +16,7 @@ from unlocked.items.frames import Frames
 from unlocked.items.table import Table
 from unlocked.papers import PAPERS
 from unlocked.planning.differences import complete_experiment
-from unlocked.planning.plan import CLAIMS, Item, Plan
+from unlocked.planning.plan import Item, Plan
 from unlocked.report.pending import MissingRuns, note_conditions, note_restarts, note_unfinished
 from unlocked.report.sources import Sources
 from unlocked.store.catalogue import can_draw
@@ -25,10 +25,7 @@ from unlocked.store.catalogue import can_draw
 def gather_context(item: Item, sources: Sources) -> Context:
     """Return the context for an item's function, from all that is known of its runs."""
     plan = sources.plan
-    item = plan.items[item.name] if plan.origin else item
-    if item.paper == CLAIMS:  # it also has the runs of rows without cells, which it does not compare
-        compared = {name: None for claim in plan.claims.values() for cell in claim.cells for name in cell.possible}
-        item = replace(item, optional=tuple(compared), runs=tuple(name for name in item.runs if name in compared))
+    item = (plan.items[item.name] if plan.origin else item).drop_unread()
     wanted = [name for name in item.possible_runs if name in plan.runs]
     lacking = sources.catalogue.list_lacking_history(item)
     frames, others = sources.gather([name for name in wanted if name not in lacking], item.config.over_time)

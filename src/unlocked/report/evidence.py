@@ -19,6 +19,7 @@ from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
 from unlocked.planning.sheet import list_scale_names
 from unlocked.report.accuracies import Coverage, Training, list_trainings, measure_coverage
 from unlocked.report.labels import OWN_SETTING, Label, label_runs
+from unlocked.report.ring_setups import RingSetup, list_ring_setups
 from unlocked.report.sources import FIGURES, Sources
 
 SHIPPED_SCALES = ("paper", "photographs")
@@ -148,6 +149,12 @@ class EvidenceTable:
         on_gpu = plan_scale("paper", device="cuda")
         return {paper: measure_coverage(paper, on_gpu, self.trainings) for paper in PAPERS}
 
+    @functools.cached_property
+    def ring_setups(self) -> list[RingSetup]:
+        """A²CiD² and its baselines on the ring of 64, in all setups of the shipped scales."""
+        shipped = (one for one in self.scales if one.plan.scale.name in SHIPPED_SCALES and not one.plan.overrides)
+        return [setup for sources in shipped for setup in list_ring_setups(sources)]
+
     def list_conditions(self, runs: Collection[str]) -> list[str]:
         """Return what is unusual in how these runs were trained, as far as they are among `trainings`."""
         records = (one.record for one in self.trainings if one.record.run_id in runs)
@@ -217,12 +224,12 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
 
 
 def _gather_runs(sources: Sources, item: str) -> Frames:
-    return sources.gather(sources.plan.items[item].runs)[0]
+    return sources.gather(sources.plan.items[item].drop_unread().runs)[0]
 
 
 def _judge(key: str, name: str, setting: str, sources: Sources, frames: Frames, target: str = VERDICTS) -> Comparison:
     """Return a part of a claim, judged on its own cells, or on the curves of a `target` that stands in for them."""
-    claim, item = sources.plan.claims[key], sources.plan.items[target]
+    claim, item = sources.plan.claims[key], sources.plan.items[target].drop_unread()
     pairs = None if target == VERDICTS else claim.parts[name].find_pairs(item.curves)
     part = claims.judge_part(claim, name, frames, pairs, only_published=setting == OWN_SETTING)
     return Comparison(claims.describe_part(part), setting, sources, item)
