@@ -31,6 +31,12 @@ class RingSetup:
     accuracies: dict[str, str]  # by method
     parts: list[dict[str, Any]]  # from `claims.describe_part`
 
+    @property
+    def cells(self) -> dict[str, str]:
+        """The accuracies and the effects as texts, by the header of their column."""
+        effects = {"{statistic} ({id}: {claimed})".format_map(part): part["interval"] for part in self.parts}
+        return self.accuracies | effects
+
 
 def list_ring_setups(sources: Sources) -> Iterator[RingSetup]:
     """Yield a scale's setups with finished runs of A²CiD² and of another method, the nearest to the paper's first."""
