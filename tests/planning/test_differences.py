@@ -101,7 +101,10 @@ def test_a_search_for_a_published_accuracy_finds_its_row():
     remarks = [remark for sheet in read_sheets("paper") for remark in sheet["remark"]]
     for row, remark in zip(plan.scale.rows, remarks, strict=True):
         printed = {cell.value for cell in plan._find_cells(row) if cell.value and cell.metric == "accuracy"}
-        assert {word for word in remark.split() if word[0].isdigit()} == printed
+        words = {*remark.split()} - {"published:", "and"}
+        if row.cells == ((row.paper, {}),):  # a row without cells says in words what it is for
+            words = {word for word in words if word[0].isdigit()}
+        assert words == printed
 
 
 @pytest.mark.parametrize(
