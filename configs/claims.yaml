@@ -1,7 +1,6 @@
 # The papers' claims, each as comparisons of the cells or curves that its paper shows. docs/verdicts.md has the rule.
 #   claim, source   the claim in our words, and where the paper makes it; quoted if the wording was checked
 #   main            whether the cheapest pair of each of its parts is trained before all other runs
-#   narrow          a figure of the scale `paper` whose curves take the place of the scale `photographs`
 #   parts           the comparisons. Among `cells`, each one with the settings `of` is paired with those with the settings
 #                   `to` that are otherwise alike. The mean effect on `measure` should lie `above` or `below` a threshold.
 #                   `refused` has to say so if the paper's own numbers fail that, on any data set.
@@ -15,8 +14,7 @@ A2:
   conditions: >
     A²CiD² at one communication per gradient against the asynchronous baseline at two, on a ring of 64. The workers'
     final training loss may be at most 3 % higher, and their mean consensus distance at most a tenth larger. The
-    ring with small images was chosen after a first look at its results.
-  narrow: acid_small_images
+    setup of the narrow nets was chosen after a look at other seeds; those that are judged were fixed before their runs.
   parts:
     train_loss: &doubled
       says: training loss, A²CiD² / baseline at rate 2
@@ -56,9 +54,8 @@ A7:
   source: Nabli et al. 2023, figure 4, tables 4 and 5
   conditions: >
     The paper shows this for 32 and 64 workers; up to 16, its tables show no gain. Both methods have one communication
-    per gradient. The loss is the workers' final one, the accuracy that of their average. The ring with small images was
-    chosen after a first look at its results.
-  narrow: acid_small_images
+    per gradient. The loss is the workers' final one, the accuracy that of their average. The setup of the narrow nets
+    was chosen after a look at other seeds; those that are judged were fixed before their runs.
   parts:
     accuracy: &gain
       says: test accuracy, A²CiD² − baseline at the same rate

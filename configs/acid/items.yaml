@@ -179,18 +179,6 @@ ring_of_64:
     - { data.name: cifar10, method: allreduce, workers: 64 }
     - { <<: *ring_of_64, data.name: cifar10 }
     - { <<: *ring_of_64, data.name: cifar10, method: acid, rate: 1 }
-small_images:
-  kind: figure
-  over_time: true
-  title: the large ring with small images and a narrow net
-  paper_setting: *cifar10
-  caption: >
-    Training loss of the workers (mean over their mini-batches) and test accuracy of their average, whose last value is
-    in the legend. Lines show the mean over seeds, bands the range; a line without a band has one seed.
-    This setup was chosen after a first look at its results with one seed.
-  build: unlocked.papers.acid.items.figures.large_ring
-  panels: { over_epochs: [train_loss, test_accuracy, consensus_distance] }
-  experiments: [{ method: allreduce }, { method: baseline, rate: [1, 2] }, { method: acid, rate: 1 }]
 engines:
   kind: table
   title: the same training in simulation and with real processes

@@ -81,20 +81,15 @@ def test_captions_begin_with_whether_the_setting_is_the_papers(scale):
         assert plan.caption(item).startswith("In the paper's" if scale == "paper" else "Not the paper's"), item.name
 
 
-def test_the_scale_model_keeps_the_papers_recipe_and_gradients_per_worker():
-    ours = plan_of("photographs")
-    item = ours.item("acid_table_4")
-    theirs = {(run.method, run.get("graph"), run.workers): run for run in runs_of_table_4(plan_of("paper"))}
-    kept = ["optim.lr", "optim.epochs", "optim.warmup_epochs", "optim.milestones", "optim.clip", "pairing", "rate"]
-    for run in runs_of_table_4(ours):
-        large = theirs[run.method, run.get("graph"), run.workers]
-        assert [run.get(name) for name in kept] == [large.get(name) for name in kept]
-        assert run.total_gradients == large.total_gradients
-    assert "ours is CIFAR-10 (6250 training images), ResNet-18 at width 1/8, 300 epochs;" in ours.caption(item)
+def test_the_narrow_cells_differ_from_the_papers_in_width_and_pixels_alone():
+    def list_settings(scale):
+        plan = plan_of(scale)
+        cells = (cell for name in ("acid_table_4", "acid_figure_3") for cell in plan.item(name).experiments)
+        return [flatten(plan.possible_runs[cell.possible[0]].identity()) for cell in cells]
 
-
-def runs_of_table_4(plan):
-    return [plan.runs[name] for name in plan.item("acid_table_4").runs]
+    for ours, theirs in zip(list_settings("photographs"), list_settings("paper"), strict=True):
+        changed = {key for key in ours | theirs if ours.get(key) != theirs.get(key)}
+        assert changed == {"model.width", "data.size", "seed", "scale"}
 
 
 def test_the_papers_items_are_shipped_with_their_runs():

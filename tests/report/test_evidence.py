@@ -16,7 +16,6 @@ from unlocked.report.accuracies import list_trainings
 from unlocked.report.evidence import (
     NARROW_NETS,
     OWN_SETTING,
-    SMALL_IMAGES,
     EvidenceTable,
     gather_evidence,
     list_scales,
@@ -49,31 +48,24 @@ def test_what_needs_no_training_is_not_called_reproduced(shipped):
     assert computed == {"A5", "A13", "A14"}
 
 
-def test_the_small_ring_stands_in_for_the_papers(shipped):
-    assert {(one.setting, one.target.name) for one in shipped.findings["A2"].comparisons} == {
-        (SMALL_IMAGES, "acid_small_images")
-    }
+def test_the_ring_is_judged_on_seeds_that_no_earlier_setup_had(shipped):
+    for one in shipped.findings["A2"].comparisons:
+        assert one.setting == NARROW_NETS
+        assert [observation.seed for observation in one.part["compared"]] == [3, 4, 5]
+    assert {"A2", "A7"} <= {*shipped.list_judged_on_narrow_nets()}
+    assert {"A5", "A13", "A14"}.isdisjoint(shipped.list_judged_on_narrow_nets())
 
 
-def test_setups_that_disagree_stand_beside_the_verdict(shipped):
-    found = {
-        (name, one.part["part"], one.setting, one.verdict)
-        for name, finding in shipped.findings.items()
-        for one in finding.disagreements
-    }
-    assert found == {
-        ("A2", "train_loss", NARROW_NETS, "not reproduced"),
-        ("A7", "accuracy", SMALL_IMAGES, "reproduced"),
-    }
-    lines = {
-        line.split("**")[1]: line
-        for line in render_passage("claims", evidence=shipped).split("\n|")[1:]
-        if "**" in line
-    }
+def read_claims(evidence):
+    lines = render_passage("claims", evidence=evidence).split("\n|")[1:]
+    return {line.split("**")[1]: line for line in lines if "**" in line}
+
+
+def test_claims_are_in_order_and_show_their_effects_so_far(shipped):
+    lines = read_claims(shipped)
     assert list(lines) == sorted(lines, key=lambda name: (name[0], int(name[1:])))
-    assert "1.24" in lines["A2"]
-    assert "3.08" in lines["A7"]
-    assert "−1.45" in lines["A11"]
+    for name, finding in shipped.findings.items():
+        assert all(one.part["interval"] in lines[name] for one in finding.so_far)
 
 
 @pytest.mark.parametrize(("seeds", "setting"), [(0, NARROW_NETS), (1, OWN_SETTING)])
@@ -82,9 +74,13 @@ def test_runs_at_the_papers_setting_decide_whatever_they_show(tmp_path, seeds, s
     plan = plan_scale("paper")
     for name in {name for cell in plan.claims["B8"].cells[:2] for name in cell.possible[:seeds]}:
         fake_record(plan.possible_runs[name], tmp_path / "results", ["test_accuracy"])
-    finding = gather(tmp_path).findings["B8"]
+    evidence = gather(tmp_path)
+    finding = evidence.findings["B8"]
     assert finding.setting == setting
     assert (finding.verdict == "reproduced") == (setting == NARROW_NETS)
+    disagreeing = [(one.setting, one.verdict) for one in finding.disagreements]
+    assert disagreeing == [(NARROW_NETS, "reproduced")] * seeds
+    assert all(one.part["interval"] in read_claims(evidence)["B8"] for one in finding.disagreements)
 
 
 def test_the_shipped_training_is_the_published_cell_and_misses_it(training):

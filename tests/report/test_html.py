@@ -165,9 +165,10 @@ def test_a_label_names_what_differs_from_the_paper(page: str) -> None:
         return unescape(re.findall(r"<small>(.*?)</small>", section(page, name))[0])
 
     assert read_label("forward_gradient_table_8") == OWN_SETTING
-    assert read_label("acid_small_images").endswith(": CIFAR-10 (8×8), width 1/8")
+    assert read_label("acid_figure_3").endswith(": CIFAR-10 (8×8), width 1/8")
     assert read_label("forward_gradient_figure_8").endswith("unfinished runs up to epoch 1 of 100")
-    assert "batch size 16" in page.partition('id="acid_table_4-93.08')[2].partition("</details>")[0]
+    assert "8×8" in page.partition('id="acid_table_4-93.08')[2].partition("</details>")[0]
+    assert "batch size 16" in page.partition('id="acid_table_5-75.5')[2].partition("</details>")[0]
 
 
 @pytest.mark.slow
@@ -191,10 +192,10 @@ def test_a_command_of_the_page_fills_its_cell(tmp_path: Path, monkeypatch: pytes
 
 
 def test_links_to_other_runs_are_marked(page: str) -> None:
-    used, unused = re.findall(r'<p class="links">(.*)</p>', section(page, "claim-A2"))
-    assert re.findall(r'href="#(.*?)"', used) == ["acid_small_images-0"]
-    assert "#acid_figure_1-0" in unused
-    assert re.search(r'Not used[^<]*<a href="#claim-A2"', section(page, "acid_figure_1"))
+    used, unused = re.findall(r'<p class="links">(.*)</p>', section(page, "claim-A7"))
+    assert {"acid_table_4-0", "acid_figure_4-1"} <= {*re.findall(r'href="#(.*?)"', used)}
+    assert "#acid_table_5-0" in unused
+    assert re.search(r'Not used[^<]*<a href="#claim-A7"', section(page, "acid_table_5"))
 
 
 def test_the_nearest_setup_comes_first_and_the_users_is_open(page: str) -> None:

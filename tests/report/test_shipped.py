@@ -82,13 +82,14 @@ def test_an_item_in_partial_is_shown_until_the_user_builds_it(tmp_path):
     assert gallery.link_item(item, made, "..") == "../quick/acid/figure_1"
 
 
-def test_a_gallery_links_to_our_figure_of_the_papers_scale_if_it_lacks_its_own(tmp_path):
+def test_a_gallery_links_to_a_figure_at_the_papers_size(tmp_path):
     made = fake_sources(tmp_path)
-    assert "(not run)|`acid_small_images`" in gallery.render_gallery(made, "..")
-    picture = made.figures / "partial" / "paper" / "acid" / "small_images.png"
+    link = "(../partial/paper/acid/figure_1.png)"
+    assert link not in gallery.render_gallery(made, "..")
+    picture = made.figures / "partial" / "paper" / "acid" / "figure_1.png"
     picture.parent.mkdir(parents=True)
     picture.touch()
-    assert "(../partial/paper/acid/small_images.png) (at `scale=paper`)" in gallery.render_gallery(made, "..")
+    assert link in gallery.render_gallery(made, "..")
 
 
 def test_a_shipped_table_is_not_emptied(sources: Sources) -> None:

@@ -125,7 +125,7 @@ def test_a_named_item_is_not_left_out_in_silence(plan, results, capsys):
 
 
 def test_a_cell_outside_the_grids_has_the_setting_of_its_table(plan):
-    (there,) = runs_of(plan, "acid published=93.08 seed=0").values()
+    (there,) = runs_of(plan, "acid published=93.08 seed=3").values()
     (other,) = runs_of(plan, "acid published=94.56").values()
     assert other == replace(there, graph="exponential", workers=32)
 
@@ -280,15 +280,20 @@ def test_figures_are_drawn_from_any_one_curve(plan, results):
             assert f"{len(item.curves) - 1} of the paper's experiments" in context.caption
 
 
-def test_the_small_ring_is_drawn_from_the_shipped_runs_and_hours_train_the_others(results):
+def test_the_ring_is_drawn_from_the_shipped_runs(results):
     plan = read_plan("paper")
-    files = {path.suffix: path for path in build.build(plan.item("acid_small_images"), plan, results, results)}
-    shipped = FIGURES / "partial" / "paper" / "acid" / "small_images.csv"
+    files = {path.suffix: path for path in build.build(plan.item("acid_ring_of_64"), plan, results, results)}
+    shipped = FIGURES / "partial" / "paper" / "acid" / "ring_of_64.csv"
     assert files[".csv"].read_bytes() == shipped.read_bytes()
     caption = json.loads(files[".json"].read_text())["caption"]
     assert caption == json.loads(shipped.with_suffix(".json").read_text())["caption"]
-    chosen = map(plan.possible_runs.get, choose(plan, results, hours=1e3, targets=["acid_small_images"]).runs)
-    assert {(run.get("method"), run.seed) for run in chosen} == {("allreduce", 1), ("allreduce", 2)}
+
+
+def test_hours_train_those_runs_of_a_target_that_are_not_shipped(plan, results):
+    shipped = {*pd.read_csv(FIGURES / "photographs" / "runs.csv", usecols=["run"])["run"]}
+    wanted = {*plan.item("acid_table_4").possible_runs}
+    assert wanted & shipped
+    assert {*choose(plan, results, hours=1e3, targets=["acid_table_4"]).runs} == wanted - shipped
 
 
 def test_tables_are_drawn_without_any_run_of_ones_own(results):

@@ -9,7 +9,6 @@ notes:
   acid_figure_1: >
     This scale has no second data set; so that the figure takes seconds, it shows the net of Table 4, not that of
     Table 5.
-  acid_small_images: A perceptron stands for the narrow ResNet-18.
   acid_gap_to_allreduce: "Thinned: two communication rates."
   acid_learning_rate: "Thinned: the net with BatchNorm and the baseline at two communications per gradient are left out."
   forward_gradient_learning_rate: >

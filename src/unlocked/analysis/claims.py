@@ -91,7 +91,7 @@ def _store_observations(observations: Sequence[Observation]) -> str:
 def judge_part(
     claim: Claim, name: str, frames: Frames, pairs: Sequence[Pair] | None = None, only_published: bool = False
 ) -> dict[str, Any]:
-    """Judge a part of a claim by the runs in `frames`, of its own pairs of cells or of those that stand in for them.
+    """Judge a part of a claim by the runs in `frames`, of its own pairs of cells or of the given `pairs`.
 
     With `only_published`, runs count only if they are the published experiments. Returns the `COLUMNS`, and
     the observations of runs as `compared`.

@@ -134,7 +134,7 @@ def label_log_axis(axis: Axis) -> None:
             axis.set_major_locator(LogLocator(subs=digits))
             break
     else:
-        axis.set_major_locator(MaxNLocator(4, steps=[1, 2, 5, 10]))
+        axis.set_major_locator(MaxNLocator(4, steps=[1, 2, 5, 10], min_n_ticks=3))
         finer = ([tenths / 10 for tenths in range(10, 100, step)] for step in (1, 2, 5))
         between = next((digits for digits in finer if seen(digits) <= MOST_BETWEEN), between)
     axis.set_major_formatter("{x:.10g}")

@@ -125,6 +125,5 @@ class ClaimConfig(Settings):
     source: str = setting("", "where the paper makes the claim")
     main: bool = setting(False, "whether it is a main claim of its paper, whose runs are trained first")
     conditions: str = setting("", "what a reader needs to know about the comparisons")
-    narrow: str = setting("", "a figure of the scale `paper` whose curves take the place of the scale `photographs`")
     shown_in: tuple[str, ...] = setting((), "tables and figures that show what is computed")
     parts: dict[str, Any] = setting(None, "the comparisons, keyed by name", empty=dict)

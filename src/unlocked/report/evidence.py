@@ -1,7 +1,7 @@
 """The table of evidence: one verdict for each claim, from all shipped and local runs.
 
-README, manual, HTML page and W&B reports all show this table. A part of a claim is judged in every setup that has runs
-of it. The paper's own setting decides if it has enough of them, and else a smaller setup does.
+README, manual, HTML page and W&B reports all show this table. A part of a claim is judged at the paper's own setting
+and on narrow nets. The former decides if it has enough runs.
 """
 
 import functools
@@ -15,7 +15,7 @@ from unlocked.analysis import claims
 from unlocked.analysis.accuracy import NOT_JUDGED
 from unlocked.items.frames import Frames
 from unlocked.papers import PAPERS
-from unlocked.planning.plan import CLAIMS, Claim, Item, Plan
+from unlocked.planning.plan import CLAIMS, Claim, Plan
 from unlocked.planning.sheet import list_scale_names
 from unlocked.report.accuracies import Coverage, Training, list_trainings, measure_coverage
 from unlocked.report.labels import OWN_SETTING, Label, label_runs
@@ -24,7 +24,6 @@ from unlocked.report.sources import FIGURES, Sources
 
 SHIPPED_SCALES = ("paper", "photographs")
 VERDICTS = f"{CLAIMS}_verdicts"
-SMALL_IMAGES = "the ring with small images"  # the figure that a claim names as `narrow`
 NARROW_NETS = "narrow nets"
 NO_TRAINING = "no training"
 
@@ -36,7 +35,6 @@ class Comparison:
     part: dict[str, Any]  # from `claims.describe_part`
     setting: str
     sources: Sources
-    target: Item  # whose command trains the runs
     others: Sequence[Comparison] = ()  # the part in the setups that have runs of it, but do not decide
 
     @property
@@ -122,7 +120,7 @@ class Finding:
         """The names of the tables and figures that show the compared cells, or a like computation."""
         config = self.claim.config
         of_cells = (f"{config.paper}_{cell.item}" for cell in self.claim.cells)
-        return [*dict.fromkeys(filter(None, [config.narrow, *config.shown_in, *of_cells]))]
+        return [*dict.fromkeys([*config.shown_in, *of_cells])]
 
 
 @dataclass(frozen=True)
@@ -136,13 +134,10 @@ class EvidenceTable:
     def select_claims(self, paper: str) -> list[Finding]:
         return [finding for finding in self.findings.values() if finding.claim.config.paper == paper]
 
-    def group_by_target(self) -> list[list[Comparison]]:
-        """Return the comparisons that smaller setups decide, grouped by the command that trains their runs."""
-        groups: dict[str, list[Comparison]] = {}
-        for one in (one for finding in self.findings.values() for one in finding.comparisons):
-            if one.is_tested and one.setting in (SMALL_IMAGES, NARROW_NETS):
-                groups.setdefault(one.target.name, []).append(one)
-        return list(groups.values())
+    def list_judged_on_narrow_nets(self) -> list[str]:
+        """Return the claims of which narrow nets decide a part."""
+        parts = (one for finding in self.findings.values() for one in finding.comparisons)
+        return [*dict.fromkeys(one.part["id"] for one in parts if one.is_tested and one.setting == NARROW_NETS)]
 
     @functools.cached_property
     def coverage(self) -> dict[str, Coverage]:
@@ -199,23 +194,19 @@ def list_scales(sources: Sources) -> list[Sources]:
 def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     """Return the table of evidence, given the result of `list_scales`."""
     unchanged = {sources.plan.scale.name: sources for sources in scales if not sources.plan.overrides}
-    paper, narrow = unchanged["paper"], unchanged["photographs"]
-    own_setting = _gather_runs(paper, VERDICTS)
-    narrow_nets = narrow, _gather_runs(narrow, VERDICTS)
-    gather_stand_in = functools.cache(functools.partial(_gather_runs, paper))
+    paper, photographs = unchanged["paper"], unchanged["photographs"]
+    own_runs, narrow_runs = map(_gather_runs, (paper, photographs))
     shipped = claims.read(FIGURES / "photographs" / CLAIMS / "verdicts.csv").fillna({"printed_refusal": ""})
     computed = {(row["id"], row["part"]): row | {"compared": ()} for row in shipped.to_dict("records")}
 
     def compare(claim: Claim, name: str) -> Comparison:
         if claim.parts[name].computed:  # the shipped table has the result, which takes seconds
             part = claims.describe_part(computed[claim.id, name])
-            return Comparison(part, NO_TRAINING, paper, paper.plan.items[VERDICTS])
-        own = _judge(claim.id, name, OWN_SETTING, paper, own_setting)
-        smaller = [_judge(claim.id, name, NARROW_NETS, *narrow_nets)]
-        if stand_in := claim.config.narrow:
-            smaller.insert(0, _judge(claim.id, name, SMALL_IMAGES, paper, gather_stand_in(stand_in), stand_in))
-        deciding = own if own.is_tested else smaller[0]
-        return replace(deciding, others=[one for one in (own, *smaller) if one is not deciding and one.runs])
+            return Comparison(part, NO_TRAINING, paper)
+        own = _judge(claim.id, name, OWN_SETTING, paper, own_runs)
+        narrow = _judge(claim.id, name, NARROW_NETS, photographs, narrow_runs)
+        deciding, other = (own, narrow) if own.is_tested else (narrow, own)
+        return replace(deciding, others=[other] if other.runs else [])
 
     findings = {
         key: Finding(claim, [compare(claim, name) for name in claim.parts]) for key, claim in paper.plan.claims.items()
@@ -223,13 +214,10 @@ def gather_evidence(scales: list[Sources]) -> EvidenceTable:
     return EvidenceTable(scales, findings, list_trainings(paper))
 
 
-def _gather_runs(sources: Sources, item: str) -> Frames:
-    return sources.gather(sources.plan.items[item].drop_unread().runs)[0]
+def _gather_runs(sources: Sources) -> Frames:
+    return sources.gather(sources.plan.items[VERDICTS].drop_unread().runs)[0]
 
 
-def _judge(key: str, name: str, setting: str, sources: Sources, frames: Frames, target: str = VERDICTS) -> Comparison:
-    """Return a part of a claim, judged on its own cells, or on the curves of a `target` that stands in for them."""
-    claim, item = sources.plan.claims[key], sources.plan.items[target].drop_unread()
-    pairs = None if target == VERDICTS else claim.parts[name].find_pairs(item.curves)
-    part = claims.judge_part(claim, name, frames, pairs, only_published=setting == OWN_SETTING)
-    return Comparison(claims.describe_part(part), setting, sources, item)
+def _judge(key: str, name: str, setting: str, sources: Sources, frames: Frames) -> Comparison:
+    part = claims.judge_part(sources.plan.claims[key], name, frames, only_published=setting == OWN_SETTING)
+    return Comparison(claims.describe_part(part), setting, sources)

@@ -80,7 +80,8 @@ def figure_3(context: Context) -> Figure:
             f"test accuracy (%), n = {cell['workers']} at rate {cell['rate']:g}\nours: {format_ours(cell)}\n"
             f"published, on CIFAR-10: {cell['published']} ± {cell['published_deviation']}"
         )
-        right.text(0.98, 0.98, text, transform=right.transAxes, ha="right", va="top", fontsize="small")
+        note = right.text(0.98, 0.98, text, transform=right.transAxes, ha="right", va="top", fontsize="small")
+        note.set(bbox={"facecolor": "white", "linewidth": 0, "pad": 1}, zorder=1.75)  # above the grid, below the curves
     style.set_panel_titles(
         (left, right), ["by number of workers", f"by communication rate, n = {by_rate['workers'].max()}"]
     )
