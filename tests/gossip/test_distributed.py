@@ -373,27 +373,30 @@ def test_a_trace_shows_gossip_beside_gradients(tmp_path: Path) -> None:
     worker.begin(1.0, 0.0)
     sent, back = (torch.zeros(2**24, pin_memory=True) for _ in range(2))
     matrix = torch.randn(4096, 4096, device="cuda")
+    computed = threading.Event()  # the first product loads cuBLAS, which can outlast any fixed number of averagings
 
     def gossip() -> None:
         with torch.cuda.stream(torch.cuda.Stream()):
-            for _ in range(rounds):
+            while not computed.is_set():
                 worker.offer(sent)
                 worker.average(sent, back)
 
     activities = [torch.profiler.ProfilerActivity.CPU, torch.profiler.ProfilerActivity.CUDA]
     with torch.profiler.profile(activities=activities) as profile:
-        beside = threading.Thread(target=gossip)
+        beside = threading.Thread(target=gossip, daemon=True)
         beside.start()
         for _ in range(rounds):
             worker.start_gradient()
             matrix = torch.nn.functional.normalize(matrix @ matrix)
             torch.cuda.current_stream().synchronize()
+        computed.set()
         beside.join()
         torch.cuda.synchronize()
     profile.export_chrome_trace(str(tmp_path / "trace.json"))
     events = json.loads((tmp_path / "trace.json").read_text())["traceEvents"]
     work = [e for e in events if e.get("cat") in ("kernel", "gpu_memcpy")]
     spans = [(e["ts"], e["ts"] + e["dur"], e["args"]["stream"]) for e in work]
+    assert len({stream for _, _, stream in spans}) > 1
     assert any(a[2] != b[2] and a[0] < b[1] and b[0] < a[1] for a in spans for b in spans)
 
 

@@ -9,6 +9,8 @@ from unlocked.planning.plan import Plan
 from unlocked.report import build, runs_table
 from unlocked.report.accuracies import list_trainings
 from unlocked.report.cells import list_cells
+from unlocked.report.overview import list_training_points
+from unlocked.report.ring_setups import list_ring_setups
 from unlocked.report.sources import FIGURES, Sources
 from unlocked.store.catalogue import Catalogue
 from unlocked.store.remarks import find_remark
@@ -24,11 +26,20 @@ def shipped(tmp_path_factory):
 
 
 def test_the_headlines_are_judged_without_asking_for_their_precision(shipped):
-    trainings = {one.cell.value: one for one in list_trainings(shipped)}
+    trainings = {one.cell.value: one for one in sorted(list_trainings(shipped), key=lambda one: one.precision)}
     assert {value: trainings[value].percent for value in HEADLINES} == pytest.approx(HEADLINES)
     assert sorted(value for value, one in trainings.items() if one.verdict == "missed") == ["78.5", "92.8"]
     assert sum(one.verdict == "met" for one in trainings.values()) == 7
     assert all(math.isnan(trainings[value].record.seconds) for value in HEADLINES)
+
+
+def test_a_seed_in_two_precisions_is_listed_twice_and_counts_once(shipped):
+    trainings = [one for one in list_trainings(shipped) if (one.cell.value, one.record.run.seed) == ("92.8", 0)]
+    assert {one.precision: one.is_shown for one in trainings} == {"": True, "bfloat16": False}
+    points = list_training_points(trainings)
+    assert points["ours"].dropna().tolist() == ["94.0"]
+    assert points["run"].nunique() == 1
+    assert next(list_ring_setups(shipped)).accuracies["all-reduce"] == "94.0"
 
 
 def test_cells_and_captions_say_how_they_were_trained(shipped):

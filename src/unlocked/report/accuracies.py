@@ -58,6 +58,11 @@ class Training:
         return str(self.record.run.identity().get("runtime.precision", ""))
 
     @property
+    def is_shown(self) -> bool:
+        """Whether its cell shows it, and not the same seed in another precision."""
+        return self.record.run_id in self.cell.possible
+
+    @property
     def cost(self) -> str:
         """How long it has trained and on what, e.g. `3.9 min, H200`. That includes compiling, but not loading data."""
         minutes = self.record.seconds / 60

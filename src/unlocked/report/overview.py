@@ -29,7 +29,7 @@ _ON_THE_RING = (None, "ring")  # all-reduce has no graph
 def list_training_points(trainings: Sequence[Training]) -> pd.DataFrame:
     """Return the judged accuracies, and the training losses (`epoch`, `loss`) of the first seed on the ring of 64."""
     rows = []
-    for training in (training for training in trainings if training.verdict in _LOOKS):
+    for training in (training for training in trainings if training.is_shown and training.verdict in _LOOKS):
         run, cell = training.record.run, training.cell
         values = {"ours": training.accuracy, "published": cell.value, "band": find_band(cell)}
         rows.append({"paper": run.paper, "label": training.method, "verdict": training.verdict, **values})

@@ -42,7 +42,8 @@ def list_ring_setups(sources: Sources) -> Iterator[RingSetup]:
     """Yield a scale's setups with finished runs of A²CiD² and of another method, the nearest to the paper's first."""
     plan = sources.plan
     curves = plan.items[FIGURE].curves
-    frames, _ = sources.gather([name for name, run in plan.runs.items() if run.get("workers") == 64])
+    names = (sources.catalogue.choose_shown(name) for name, run in plan.runs.items() if run.get("workers") == 64)
+    frames, _ = sources.gather([*dict.fromkeys(names)])
     rows = frames.runs.to_dict("index")
     changes = [_list_changes(curve, rows) for curve in curves]
     (place,) = (index for index, curve in enumerate(curves) if curve.settings["method"] == "acid")
