@@ -90,6 +90,8 @@ def test_the_narrow_cells_differ_from_the_papers_in_width_and_pixels_alone():
     for ours, theirs in zip(list_settings("photographs"), list_settings("paper"), strict=True):
         changed = {key for key in ours | theirs if ours.get(key) != theirs.get(key)}
         assert changed == {"model.width", "data.size", "seed", "scale"}
+    plan = plan_of("photographs")
+    assert "ours is CIFAR-10 (8×8), ResNet-18 at width 1/8, 300 epochs;" in plan.caption(plan.item("acid_table_4"))
 
 
 def test_the_papers_items_are_shipped_with_their_runs():

@@ -64,8 +64,13 @@ def read_claims(evidence):
 def test_claims_are_in_order_and_show_their_effects_so_far(shipped):
     lines = read_claims(shipped)
     assert list(lines) == sorted(lines, key=lambda name: (name[0], int(name[1:])))
+    assert "−4.71" in lines["A11"]
     for name, finding in shipped.findings.items():
         assert all(one.part["interval"] in lines[name] for one in finding.so_far)
+
+
+def test_the_shipped_narrow_nets_and_full_size_runs_do_not_disagree(shipped):
+    assert [name for name, finding in shipped.findings.items() if finding.disagreements] == []
 
 
 @pytest.mark.parametrize(("seeds", "setting"), [(0, NARROW_NETS), (1, OWN_SETTING)])

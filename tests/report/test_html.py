@@ -193,7 +193,8 @@ def test_a_command_of_the_page_fills_its_cell(tmp_path: Path, monkeypatch: pytes
 
 def test_links_to_other_runs_are_marked(page: str) -> None:
     used, unused = re.findall(r'<p class="links">(.*)</p>', section(page, "claim-A7"))
-    assert {"acid_table_4-0", "acid_figure_4-1"} <= {*re.findall(r'href="#(.*?)"', used)}
+    links = re.findall(r'href="#(.*?)"', used)
+    assert links == ["acid_table_4-0", "acid_table_4-1", "acid_figure_4-0", "acid_figure_4-1"]
     assert "#acid_table_5-0" in unused
     assert re.search(r'Not used[^<]*<a href="#claim-A7"', section(page, "acid_table_5"))
 

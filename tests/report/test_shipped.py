@@ -85,7 +85,9 @@ def test_an_item_in_partial_is_shown_until_the_user_builds_it(tmp_path):
 def test_a_gallery_links_to_a_figure_at_the_papers_size(tmp_path):
     made = fake_sources(tmp_path)
     link = "(../partial/paper/acid/figure_1.png)"
-    assert link not in gallery.render_gallery(made, "..")
+    before = gallery.render_gallery(made, "..")
+    assert "(not run)|`acid_ring_of_64`" in before
+    assert link not in before
     picture = made.figures / "partial" / "paper" / "acid" / "figure_1.png"
     picture.parent.mkdir(parents=True)
     picture.touch()
