@@ -8,6 +8,7 @@ import pytest
 import torch
 
 from fakes import fake_record
+from unlocked.items.agreement import rate_agreement
 from unlocked.planning import shipped_files
 from unlocked.planning.config import ROOT
 from unlocked.record import load_model
@@ -86,6 +87,11 @@ def test_runs_at_the_papers_setting_decide_whatever_they_show(tmp_path, seeds, s
     disagreeing = [(one.setting, one.verdict) for one in finding.disagreements]
     assert disagreeing == [(NARROW_NETS, "reproduced")] * seeds
     assert all(one.part["interval"] in read_claims(evidence)["B8"] for one in finding.disagreements)
+    scales = {sources.plan.scale.name: sources for sources in evidence.scales}
+    readme = render_passage("standing", evidence=evidence, scales=scales, rate_agreement=rate_agreement)
+    listed = [line for line in readme.splitlines() if finding.claim.config.claim.rstrip(".") in line]
+    assert len(listed) == seeds
+    assert all(finding.verdict in line and NARROW_NETS in line for line in listed)
 
 
 def test_the_shipped_training_is_the_published_cell_and_misses_it(training):
