@@ -65,7 +65,7 @@ def read_claims(evidence):
 def test_claims_are_in_order_and_show_their_effects_so_far(shipped):
     lines = read_claims(shipped)
     assert list(lines) == sorted(lines, key=lambda name: (name[0], int(name[1:])))
-    assert "−4.71" in lines["A11"]
+    assert "−0.575" in lines["B11"]
     for name, finding in shipped.findings.items():
         assert all(one.part["interval"] in lines[name] for one in finding.so_far)
 
