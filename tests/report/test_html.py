@@ -377,7 +377,8 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     found, log = browse(page, width, tmp_path)
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
-    hits = ["#acid_figure_3", "#accuracies", "#acid_table_3", "#forward_gradient_table_3-92.0-0.3", "#claim-A11", None]
+    hits = ["#acid_figure_3", "#accuracies", "#acid_table_3", "#forward_gradient_table_3-92.0-0.3"]
+    hits += ["#claim-B11", "#claim-A11"]
     assert found.pop("search") == ["A²CiD², Table 4", True, True, True, *hits]
     assert found == {"hits": 0, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
