@@ -327,7 +327,8 @@ document.querySelector("iframe").onload = event => {
   box.dispatchEvent(new view.KeyboardEvent("keydown", { key: "ArrowDown", bubbles: true }));
   const arrowed = page.activeElement === first;
   first.click();
-  const hits = ["A2CiD2 fig. 3", "missed", "table3", "92.0", "too few runs", "not reproduced"].map(words => {
+  const searched = ["A2CiD2 fig. 3", "missed", "table3", "92.0", "too few runs", "not reproduced", "not judged"];
+  const hits = searched.map(words => {
     box.value = words;
     box.dispatchEvent(new view.Event("input"));
     return page.querySelector("#found a")?.getAttribute("href");
@@ -378,7 +379,7 @@ def test_in_a_browser(page: str, width: int, tmp_path: Path) -> None:
     assert found.pop("overflow") <= 0
     assert found.pop("font") >= 16
     hits = ["#acid_figure_3", "#accuracies", "#acid_table_3", "#forward_gradient_table_3-92.0-0.3"]
-    hits += ["#claim-B11", "#claim-A11"]
+    hits += ["#claim-B11", "#claim-A11", None]
     assert found.pop("search") == ["A²CiD², Table 4", True, True, True, *hits]
     assert found == {"hits": 0, "broken": 0, "fetched": [], "printed": True}
     assert "CONSOLE" not in log
